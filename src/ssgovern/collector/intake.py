@@ -11,7 +11,6 @@ commits need fewer disk writes, which helps a node that runs on the same machine
 from __future__ import annotations
 
 import asyncio
-import logging
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
@@ -24,8 +23,6 @@ from ssgovern.collector.overload import OverloadGauge
 from ssgovern.collector.writer import Stored, TelemetryWriter
 from ssgovern.errors import OverloadedError, SsGovernError, UnavailableError
 
-log = logging.getLogger("ssgovern.telemetry")
-
 _MAINTAIN_S = 2.0
 _LOADED_RECORDS = 1_000
 """A commit with at least this many spans and log lines means that the collector is under load."""
@@ -34,6 +31,7 @@ _REQUEST_WAIT_MS = 10
 _GROUP_REQUESTS_MAX = 2_048
 """A longer queue is written in several commits, so that its first senders get their answers."""
 _SORTED_BYTES_MAX = 4 << 20
+_LONG_QUEUE = 100
 _SILENCE_S = 0.06
 """The collector stops gathering requests for a commit when none has arrived for this long."""
 _TIMER_S = 0.002
@@ -135,14 +133,12 @@ class Intake:
             self._writer.gaps.add(self._wall_ms(), round(1000 * delay_s))
 
     def _gauge_load(self, now_s: float) -> None:
-        waited_s = now_s - self._queue[0][2] if self._queue else 0.0
+        # A few small requests wait only for a slow disk, which storing less would not cure.
+        is_long = len(self._queue) >= _LONG_QUEUE or self.queued_bytes >= _SORTED_BYTES_MAX
+        waited_s = now_s - self._queue[0][2] if is_long and self._queue else 0.0
         self._gauge.on_round(now_s, waited_s, has_refused=self._has_refused)
         self._has_refused = False
-        if self._gauge.is_lasting and not self._writer.is_shedding:
-            log.warning("overloaded: ordinary spans and log lines are counted, but not stored")
-        elif self._writer.is_shedding and not self._gauge.is_lasting:
-            log.info("ordinary spans and log lines are stored again")
-        self._writer.is_shedding = self._gauge.is_lasting
+        self._writer.shed(is_overloaded=self._gauge.is_lasting)
 
     async def run(self) -> None:
         """Hand requests to the writer until cancelled."""

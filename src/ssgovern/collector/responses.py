@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import lru_cache
+
 from google.protobuf.message import Message
 
 from ssgovern.collector.ingest.deliveries import RESPONSES, Signal
@@ -40,7 +42,12 @@ def response_of(signal: Signal, stored: Stored) -> Message:
 def encoded_response(signal: Signal, stored: Stored) -> bytes:
     """Return the response as protobuf, in which a plain success is empty."""
     is_plain = not (stored.dropped or stored.is_repeat)
-    return b"" if is_plain else response_of(signal, stored).SerializeToString()
+    return b"" if is_plain else _encoded(signal, stored.is_repeat, *stored.dropped.items())
+
+
+@lru_cache(1_024)
+def _encoded(signal: Signal, is_repeat: bool, *dropped: tuple[str, int]) -> bytes:
+    return response_of(signal, Stored(is_repeat, dict(dropped))).SerializeToString()
 
 
 def statuses_of(error: SsGovernError) -> tuple[int, int]:

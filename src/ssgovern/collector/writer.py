@@ -44,7 +44,7 @@ _REMEDIES = {
     "collector-limit": "metrics have too many series: raise telemetry.metrics_series",
 }
 """The losses that a limit of the whole collector causes."""
-_SHEDDING = "ordinary spans and log lines are counted, but not stored: add a collector"
+_ORDINARY, _OVERLOAD = "ordinary spans and logs", "only counted, under overload: add a collector"
 
 
 class Stored(NamedTuple):
@@ -81,10 +81,8 @@ class TelemetryWriter:
         """Losses that have not been stored yet: requests that were refused, and items that could
         not be forwarded.
         """
-        self._problems = {"counts": "", "spans and logs": "", "metrics": ""}
+        self._problems = {"counts": "", "spans and logs": "", "metrics": "", _ORDINARY: ""}
         self.stored = dict.fromkeys(("calls", "spans", "logs", "samples", "metrics"), 0)
-        self.is_shedding = False
-        """Whether ordinary spans and log lines are only counted. Set it between two writes."""
         self.gaps = CountGaps()
         """When requests were refused or late. Only the event loop adds to it."""
         self.disk_bytes = 0
@@ -102,8 +100,11 @@ class TelemetryWriter:
         """The current problem with storing or forwarding; empty if there is none."""
         problems = {**self._problems, "forwarding": self._forwarder and self._forwarder.problem}
         problems["limits"] = "; ".join(_REMEDIES[each] for each in self._dropped_s)
-        problems["overload"] = _SHEDDING if self.is_shedding else ""
         return "; ".join(f"{what}: {why}" for what, why in problems.items() if why)
+
+    def shed(self, *, is_overloaded: bool) -> None:
+        """Begin or end counting ordinary records without storing them. Not during a write."""
+        self._note(_ORDINARY, _OVERLOAD if is_overloaded else "")
 
     def note_refused(self, why: str, count: int = 1) -> None:
         """Count requests that were refused."""
@@ -126,7 +127,7 @@ class TelemetryWriter:
         onward: dict[int, list[ForwardedRequest]] = {}
         size_bytes = rows = 0
         # The forwarder may need a row for every line, because it passes on all that is accepted.
-        skips = self.is_shedding and self._forwarder is None
+        skips = bool(self._problems[_ORDINARY]) and self._forwarder is None
         for delivery in deliveries:
             if size_bytes >= limits.TELEMETRY_BODY_BYTES_MAX or rows >= _GROUP_ROWS_MAX:
                 break
@@ -198,7 +199,7 @@ class TelemetryWriter:
         for batch in batches:
             if batch.simultaneous:
                 self._arrivals.apply(batch)
-            if self.is_shedding:
+            if self._problems[_ORDINARY]:
                 drop_ordinary(batch, 1000 * self._settings.slow_ms)
         if not any(batch.spans or batch.logs for batch in batches):
             return

@@ -81,7 +81,7 @@ def test_gaps_are_joined_and_bounded() -> None:
 @pytest.fixture
 def stores(tmp_path: Path) -> Iterator[Stores]:
     with closing(Stores(tmp_path)) as opened:
-        opened.writer.is_shedding = True
+        opened.writer.shed(is_overloaded=True)
         yield opened
 
 
@@ -121,7 +121,7 @@ def test_all_calls_count_once_and_only_notable_traces_are_stored(stores: Stores)
     for trace, count in (2, 2), (3, 2), (SAMPLED, 1):
         assert len(stores.ask(q.TraceQuery(trace_id=f"{trace:032x}")).spans) == count
     assert (stores.writer.stored["spans"], stores.losses()) == (5, {("spans", "counted-only"): 4})
-    assert "counted, but not stored" in stores.writer.problem
+    assert "only counted, under overload" in stores.writer.problem
     [totals] = stores.ask(q.TotalsQuery()).collectors
     assert [(each.why, each.count) for each in totals.losses] == [("counted-only", 4)]
 
@@ -159,7 +159,7 @@ def test_records_that_are_only_counted_are_still_forwarded(tmp_path: Path) -> No
 
     forwarder = Noting(RemoteSystem("http://127.0.0.1:1"), ["traces", "logs"])
     with closing(Stores(tmp_path, forwarder=forwarder)) as stores:
-        stores.writer.is_shedding = True
+        stores.writer.shed(is_overloaded=True)
         assert stores.send("logs", lines_of(*LINES)).dropped == {"counted-only": 4}
         spans = [{**of(1), "span_id": bytes(8), "start_us": AT_MS * 1000}]
         assert stores.send("report", report("web", spans=spans)).dropped == {"counted-only": 1}
@@ -186,7 +186,7 @@ def test_lasting_refusals_lead_to_partial_success_on_both_ports(
     async def run(intake: Intake) -> None:
         def is_shedding() -> bool:
             intake.lose(LossName("default", "agent", "spans", "overload"))
-            return stores.writer.is_shedding
+            return bool(stores.writer.problem)
 
         nodes: Any = SimpleNamespace(capability=lambda _name: SimpleNamespace(ask=admit))
         await (membership := CollectorMembership(nodes)).admit(pb.CollectorAddress())
@@ -236,3 +236,24 @@ def test_refused_and_late_requests_leave_a_gap(
         stores.free_bytes *= trouble != "full disk"
         asyncio.run(run(Intake(stores.writer, thread, lambda: NOW_MS)))
         assert bool(stores.writer.gaps.periods) == (trouble != "none")
+
+
+@pytest.mark.parametrize(("requests", "is_shed"), [(99, False), (100, True)])
+def test_only_a_long_queue_is_strained_by_waiting(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, requests: int, is_shed: bool
+) -> None:
+    monkeypatch.setattr(limits, "TELEMETRY_STRAIN_WAIT_S", 1e-9)
+    monkeypatch.setattr(limits, "TELEMETRY_STRAIN_S", 0)
+
+    async def run(intake: Intake) -> list[Any]:
+        bodies = [spans_of("a", span(**of(1))) for _ in range(requests)]
+        storing = asyncio.gather(*(intake.store(TelemetryDelivery("traces", e)) for e in bodies))
+        await asyncio.sleep(0.01)
+        writing = asyncio.create_task(intake.run())
+        outcomes = await storing
+        await cancelled(writing)
+        return outcomes
+
+    with closing(Stores(tmp_path)) as stores, ThreadPoolExecutor(1) as thread:
+        outcomes = asyncio.run(run(Intake(stores.writer, thread, lambda: NOW_MS)))
+    assert {bool(each.dropped) for each in outcomes} == {is_shed}

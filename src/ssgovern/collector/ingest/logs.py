@@ -43,8 +43,6 @@ _RANK_SHIFT = 40
 _RECENT_TIMES_MAX = 8_192
 _encode = json.JSONEncoder(ensure_ascii=False).encode
 """Searches rely on this form of the attributes: `{"name": "value", "other": "value"}`."""
-_Timed = tuple[int, int, dict[str, str], LogRecord]
-"""An OTLP record after its time, its observed time, and its logger as an attribute."""
 
 
 class LogFields(NamedTuple):
@@ -137,11 +135,14 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressB
         records.sort(key=itemgetter(0, 1))
         first_us, last_us = records[0][0] // 1000, records[-1][0] // 1000
         is_timed = is_timed and first_us > 0
-        if batch.skips_ordinary:
-            records = _without_ordinary(records, emitter_id, batch)
-        if first_us == last_us:
-            batch.simultaneous.append(range(len(batch.logs), len(batch.logs) + len(records)))
+        first, sifted = len(batch.logs), records if batch.skips_ordinary else ()
+        # A line without a level may turn out to be an error.
+        notable = {e.trace_id for *_, e in sifted if not 0 < e.severity_number < log_text.ERROR}
         for time_ns, seen_ns, logger, record in records:
+            if sifted and _is_ordinary(record, notable):
+                time_us = batch.time_us(emitter, "logs", time_ns // 1000 or batch.now_ms * 1000)
+                batch.counted_lines.append((time_us, emitter_id))
+                continue
             batch.check_attributes(len(pairs := record.attributes))
             attributes = logger | texts_of(pairs[:], batch.check_attributes)
             time_us = time_ns // 1000
@@ -160,27 +161,17 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressB
             rank = later_us << 2 | 1 + (time_us == first_us) - (time_us == last_us)
             first_id = rank << _RANK_SHIFT | request_hash
             add_log(batch, emitter_id, first_id, fields, in_lane=bool(lane))
+        if first_us == last_us:
+            batch.simultaneous.append(range(first, len(batch.logs)))
     if is_timed:
         # Only a retry repeats the same lines with the same times.
         batch.receipt = digest[:16], 0
 
 
-def _without_ordinary(
-    records: list[_Timed], emitter_id: int, batch: TelemetryBatch
-) -> list[_Timed]:
-    """Count the records whose level and trace show that they are ordinary; return the others."""
-    # A line without a level may turn out to be an error.
-    doubtful = {e.trace_id for *_, e in records if not 0 < e.severity_number < log_text.ERROR}
-    emitter, kept = batch.emitters[emitter_id], []
-    for each in records:
-        trace = each[3].trace_id
-        is_wanted = len(trace) == 16 and (trace in doubtful or is_sampled(*TRACE_ID.unpack(trace)))
-        if is_wanted or not 0 < each[3].severity_number < log_text.WARNING:
-            kept.append(each)
-        else:
-            time_us = batch.time_us(emitter, "logs", each[0] // 1000 or batch.now_ms * 1000)
-            batch.counted_lines.append((time_us, emitter_id))
-    return kept
+def _is_ordinary(record: LogRecord, notable: set[bytes]) -> bool:
+    trace = record.trace_id
+    is_kept = len(trace) == 16 and (trace in notable or is_sampled(*TRACE_ID.unpack(trace)))
+    return 0 < record.severity_number < log_text.WARNING and not is_kept
 
 
 class ArrivalOrder:

@@ -44,5 +44,5 @@ def calls_own_port(call: SpanCall, encodings: Sequence[bytes]) -> bool:
 
 
 def _is_own(encoded: bytes) -> bool:
-    attributes = SpanFieldsView.Span.FromString(encoded).attributes[:]
+    attributes = SpanFieldsView.Span.FromString(encoded).attributes[:] if b"://" in encoded else ()
     return any(_is_url(each) and _OWN_URL(each) for each in attributes)

@@ -18,8 +18,8 @@ from typing import Any
 from ssgovern.collector.ingest.span_table import Column, IndexedColumn
 from ssgovern.collector.store.database import Connection
 
-_FORMATS: dict[type, bytes] = {int: b"l", bool: b"C", str: b"U", bytes: b"Z"}
-"""Arrow's codes for 64-bit integers, single bytes, and texts and blobs with 64-bit offsets."""
+_FORMATS: dict[type, bytes] = {int: b"l", float: b"g", bool: b"C", str: b"U", bytes: b"Z"}
+"""Arrow's codes for 64-bit numbers, single bytes, and texts and blobs with 64-bit offsets."""
 _STRUCT = b"+s"
 
 
@@ -90,8 +90,8 @@ def _buffers(kind: type, column: Sequence[Any]) -> list[bytes]:
     if isinstance(column, memoryview):
         assert (kind, column.format) == (int, "q"), "only numbers are packed beforehand"
         return [column.tobytes()]
-    if kind is int:
-        return [struct.pack(f"{len(column)}q", *column)]
+    if kind in (int, float):
+        return [struct.pack(f"{len(column)}{'q' if kind is int else 'd'}", *column)]
     if kind is bool:
         return [bytes(column)]
     if kind is bytes:

@@ -103,6 +103,7 @@ _ROLL = {
     "rules": "id, sum(passed), sum(refused), sum(failed), sum(completed), sum(completed_ms)",
 }
 _NAMES = ("call_names", "attempt_names", "sample_names", "rule_names")
+_SAMPLE = (int, int, int, int, float, float)
 _ROLL_DELAY_S = 30
 """How long to wait after a time step ends before summing it into a coarser resolution.
 
@@ -265,19 +266,20 @@ class CountStore:
             samples = [row for e in batches if e.samples for row in self._sample_rows(e, totals)]
             rules = [row for each in batches if each.rules for row in self._rule_rows(each)]
             lost, signs = Counter(losses), _signs_of(batches)
-            for batch in (each for each in batches if each.losses):
-                lost.update(batch.losses)
+            for name, count in chain.from_iterable(each.losses.items() for each in batches):
+                lost[name] += count
             receipts = [batch.receipt for batch in batches if batch.receipt]
+            columns = [[now_s] * len(receipts), *zip(*receipts, strict=True)]
             connection.begin()
             for table, names in self._names.tables.items():
                 append(connection, table, names.new)
             append_columns(connection, "calls_10s", (int,) * len(calls), calls)
             append_columns(connection, "attempts_10s", (int,) * len(attempts), attempts)
-            append(connection, "samples_10s", samples)
+            append_columns(connection, "samples_10s", _SAMPLE, [*zip(*samples, strict=True)])
             append(connection, "rules_10s", rules)
             append(connection, "signs", [(*key, count) for key, count in signs.items()])
             append(connection, "losses", [(now_s, *name, count) for name, count in lost.items()])
-            append(connection, "receipts", [(now_s, *each) for each in receipts])
+            append_columns(connection, "receipts", (int, bytes, int), columns)
             self._rename(connection, renames)
             first_s = min(calls.time_s, default=math.inf)
             if first_s < self._marks.get(FIRST_CALL, math.inf):

@@ -16,6 +16,7 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.collector.ingest.batch import TelemetryBatch
 from ssgovern.collector.ingest.metric_points import EXPORTS
+from ssgovern.collector.store.columns import append_columns
 from ssgovern.collector.store.counts import FIRST_NUMBER, marks_of
 from ssgovern.collector.store.database import Connection, Database, append
 from ssgovern.collector.store.levels import DAY_S, HOUR_S, RESOLUTIONS, ROLLED
@@ -90,7 +91,8 @@ class MetricStore:
             connection.begin()
             append(connection, "series", places.new_series)
             append(connection, "meanings", places.new_meanings)
-            append(connection, "points_10s", [(self._serial, *row) for row in places.new_points])
+            new = [[self._serial] * len(places.new_points), *zip(*places.new_points, strict=True)]
+            append_columns(connection, "points_10s", (int, int, int, int, float, float, bytes), new)
             connection.commit()
             places.new_series.clear()
             places.new_meanings.clear()

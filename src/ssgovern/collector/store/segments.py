@@ -110,8 +110,7 @@ class DuckRecords:
             append_columns(connection, "spans", get_args(SpanRow), spans)
             append_columns(connection, "logs", get_args(LogRow), logs)
             connection.commit()
-            for batch in batches:
-                file.rows.update(spans=len(batch.spans), logs=len(batch.logs))
+            file.rows.update(spans=len(spans and spans[0]), logs=len(logs and logs[0]))
             self.files.emitters.update(emitters)
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
