@@ -191,7 +191,7 @@ def test_lasting_refusals_lead_to_partial_success_on_both_ports(
         nodes: Any = SimpleNamespace(capability=lambda _name: SimpleNamespace(ask=admit))
         await (membership := CollectorMembership(nodes)).admit(pb.CollectorAddress())
         unused: Any = SimpleNamespace(answer_json=None, partial_json=None)
-        app = httpx.ASGITransport(CollectorApp(intake, membership, unused, unused, unused))
+        app = httpx.ASGITransport(CollectorApp(intake, membership, *[unused] * 4))
         port, writing = OtlpGrpcPort(intake, membership), asyncio.create_task(intake.run())
         await until(is_shedding)
         answer = await asyncio.to_thread(over_grpc, await port.start("127.0.0.1", 0, None))
