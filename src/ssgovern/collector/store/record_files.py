@@ -53,6 +53,8 @@ _FILES = 48
 Files should be small, because a search may scan the whole newest file.
 """
 _WAL_BYTES = 32 << 20
+_THINNED_BLOCK_BYTES = 32 << 10
+"""With DuckDB's usual blocks, a file of a few rows takes more than 1 MB."""
 
 
 @dataclass(slots=True, eq=False)
@@ -266,8 +268,10 @@ class RecordFiles:
 def _attach(connection: Connection, file: RecordFile) -> dict[str, Counter[str]]:
     """Open a file and read its extent; return the rows that were last moved into it, by alias."""
     quoted = str(file.path).replace("'", "''")
-    rows = limits.TELEMETRY_ROW_GROUP_ROWS
-    connection.execute(f"attach '{quoted}' as {file.alias} (row_group_size {rows})")
+    options = f"row_group_size {limits.TELEMETRY_ROW_GROUP_ROWS}"
+    if file.generation:
+        options += f", block_size {_THINNED_BLOCK_BYTES}"
+    connection.execute(f"attach '{quoted}' as {file.alias} ({options})")
     schema = _SCHEMA.format(owner=", owner bigint" if file.generation else "")
     connection.execute(f"use {file.alias}; {schema}")
     measure(connection, file)

@@ -30,6 +30,8 @@ _FAILURES_SHARE = 0.9
 """Failures are deleted only if they are more than this share of the thinned rows."""
 _VICTIMS_SHARE = 0.25
 """The largest owners with this share in total lose rows together, because that copies a file."""
+_NEAR_FILES_MAX = 12
+"""Bounds the search for notable traces, where a small budget makes for many short files."""
 _MOVE_ROWS_MIN, _MOVE_ROWS_MAX, _MOVE_BYTES = 1_024, 65_536, 4 << 20
 _TRACE = "if((trace_hi | trace_lo) != 0, xor(trace_hi, trace_lo), null)"
 _IS_ERROR = f"severity >= {SEVERITIES['error']}"
@@ -83,10 +85,18 @@ def notable_traces(
 ) -> list[NotableTrace]:
     """Return the notable traces of a range, of all namespaces, those nearest to a time first."""
     since_us, until_us = scope.since_ms * 1000, scope.until_ms * 1000
+
+    def remoteness(file: RecordFile) -> tuple[int, int]:
+        outside_us = max(file.first_us - around_us, around_us - file.last_us, 0)
+        return outside_us, abs(file.begun_s * 10**6 - around_us)
+
+    near = [
+        each for each in files.attached if since_us <= each.last_us and each.first_us < until_us
+    ]
     parts = [
         _notable(file, table, f"time_us >= {since_us} and time_us < {until_us}", slow_ms)
-        for file in files.attached
-        if since_us <= file.last_us and file.first_us < until_us and not file.is_emptied
+        for file in sorted(near, key=remoteness)[:_NEAR_FILES_MAX]
+        if not file.is_emptied
         for table in TABLES
     ]
     if not parts:
