@@ -127,6 +127,7 @@ def graph_fields(calls: MergedCalls, query: queries.TopologyQuery) -> dict[str, 
             _less(_edge(calls, pair, edges[pair], layers=query.layers), named.get(pair, ()))
             for pair in shown
         ],
+        # A counting query is about versions, which the edges have.
         "services": [] if query.focus.is_counting else _services(calls, ends, query),
         **rest,
     }

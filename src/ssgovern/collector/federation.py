@@ -50,9 +50,7 @@ T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 
 _SWITCH_S, _QUERY_SWITCH_S = sys.getswitchinterval(), 0.001
-"""DuckDB takes the interpreter's lock many times in one query, and in a busy collector it waits for
-the switch interval each time.
-"""
+"""A query takes the interpreter's lock many times, and waits this long while others hold it."""
 
 _QUERIES = QUERIES | {NotableQuery.kind: NotableQuery}
 

@@ -18,13 +18,14 @@ from typing import cast
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
-from ssgovern.collector.health_checks import HEALTH_CHECK, health_of
 from ssgovern.collector.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.collector.intake import Intake
 from ssgovern.collector.membership import CollectorMembership
 from ssgovern.collector.responses import (
+    HEALTH_CHECK,
     NAMESPACE_HEADER,
     encoded_response,
+    health_of,
     statuses_of,
     token_in,
 )
@@ -57,7 +58,6 @@ _UNCHECKED_BYTES_MAX = 64 << 10
 """A connection stops reading after this much, until the tokens of its calls are checked."""
 _PREFIX_BYTES, _PROBE_BYTES_MAX = 5, 256
 _ONLY_GRPC = "this port speaks only gRPC: send OTLP over HTTP to the collector's HTTP port (4318)"
-_ONLY_TLS = "this port speaks TLS: use https://"
 
 
 class OtlpGrpcPort:
@@ -82,7 +82,7 @@ class OtlpGrpcPort:
         """Listen, and return the port. Raises OSError."""
         accept: Callable[[], asyncio.Protocol] = partial(OtlpGrpcConnection, self)
         if tls is not None:
-            refuse = partial(TurnedAway, reason=_ONLY_TLS)
+            refuse = partial(TurnedAway, reason="this port speaks TLS: use https://")
             accept = TlsListener(lambda: tls.material.http2).accepting(accept, refuse)
         self._listening = await listen(accept, host, port, backlog=4096, is_shared=is_shared)
         return self._listening.address[1]
@@ -228,7 +228,7 @@ class OtlpGrpcConnection(asyncio.Protocol):
             self._on_checked()
         if signal is None and call.path == HEALTH_CHECK.encode():
             request = await self._message_of(call, _PROBE_BYTES_MAX, lambda _size_bytes: None)
-            return health_of(request, b"opentelemetry.", self._port.membership)
+            return health_of(request, b"opentelemetry.", is_ready=self._port.membership.is_ready)
         if signal is None:
             raise UnsupportedTypeError("this port receives only OTLP's traces, logs and metrics")
         if self in self._port.connections:

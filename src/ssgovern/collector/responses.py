@@ -9,10 +9,11 @@ from google.protobuf.message import Message
 from ssgovern.collector.ingest.deliveries import RESPONSES, Signal
 from ssgovern.collector.ingest.ordinary import COUNTED_ONLY
 from ssgovern.collector.writer import Stored
-from ssgovern.errors import ErrorCode, SsGovernError
+from ssgovern.errors import ErrorCode, NotFoundError, SsGovernError
 from ssgovern.wire.pb.telemetry_pb2 import TelemetryReceipt
 
 NAMESPACE_HEADER = "ssg-namespace"
+HEALTH_CHECK = "/grpc.health.v1.Health/Check"
 
 _STATUSES = {
     ErrorCode.INVALID_ARGUMENT: (400, 3),
@@ -53,6 +54,13 @@ def _encoded(signal: Signal, is_repeat: bool, *dropped: tuple[str, int]) -> byte
 def statuses_of(error: SsGovernError) -> tuple[int, int]:
     """Return an error's HTTP status and gRPC code. After 503 or UNAVAILABLE, senders retry."""
     return _STATUSES.get(error.code, _RETRY)
+
+
+def health_of(request: bytes, package: bytes, *, is_ready: bool) -> bytes:
+    """Return SERVING or NOT_SERVING. The request names a service from its third byte, or none."""
+    if (service := request[2:]) and not service.startswith(package):
+        raise NotFoundError("this port has no such service: leave the name empty")
+    return b"\x08\x01" if is_ready else b"\x08\x02"
 
 
 def token_in(authorization: str) -> str:

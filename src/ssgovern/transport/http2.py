@@ -127,8 +127,7 @@ class Http2Server:
         message_bytes_max: int = 0,
         refusal: str = "",
     ) -> None:
-        self._refusal = refusal
-        self._on_call, self._message_bytes_max = on_call, message_bytes_max
+        self._on_call, self._message_bytes_max, self._refusal = on_call, message_bytes_max, refusal
         self.buffered_bytes = 0
         """The total size of incomplete incoming messages and of output held by flow control."""
         self.user_agent = b""

@@ -1,8 +1,4 @@
-"""Tells a client of the wrong protocol why it is refused, and logs the refusals of a port.
-
-Invariants: each kind of refusal is logged at most once in `limits.REJECTIONS_LOG_MS`; a connection
-that was turned away ends within `limits.TLS_LINGER_MS`.
-"""
+"""Tells a client of the wrong protocol why it is refused, and logs the refusals of a port."""
 
 from __future__ import annotations
 
@@ -22,13 +18,12 @@ NO_TLS = "the client uses TLS, and this port does not: use http://, or turn TLS 
 
 
 class RefusalLog:
-    """The refusals of one port."""
+    """Logs each kind of refusal at one port at most once in `limits.REJECTIONS_LOG_MS`."""
 
     def __init__(self, port: str) -> None:
-        self.port = port
-        self._logged_s: dict[Hashable, float] = {}
+        self.port, self._logged_s = port, dict[Hashable, float]()
 
-    def note(self, address: str, reason: str, kind: Hashable = None) -> None:
+    def note(self, address: str, reason: str, kind: Hashable | None = None) -> None:
         """Log a refusal. A reason that quotes the client needs a `kind`, of which there are few."""
         now_s, kind = asyncio.get_running_loop().time(), kind or reason
         if now_s - self._logged_s.get(kind, -math.inf) >= limits.REJECTIONS_LOG_MS / 1000.0:

@@ -45,10 +45,7 @@ class QueryFocus(BaseModel):
     route_parts: list[str] = []
     """Only the routes that contain one of these texts."""
     is_counting: bool = False
-    """Whether the numbers of calls by callee and version suffice, without callers or durations.
-
-    A topology then has only edges.
-    """
+    """Whether the numbers of calls by callee and version suffice, without callers or durations."""
     chooses_views: bool = False
     """Whether a series is first read without steps, in order to fill `views`."""
     views: dict[str, tuple[int, int]] = {}

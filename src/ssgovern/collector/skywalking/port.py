@@ -13,11 +13,11 @@ from functools import partial
 
 import grpc
 
-from ssgovern.collector.health_checks import HEALTH_CHECK, health_of
 from ssgovern.collector.ingest.batch import LossName
 from ssgovern.collector.ingest.deliveries import Signal
 from ssgovern.collector.intake import Intake
 from ssgovern.collector.membership import CollectorMembership
+from ssgovern.collector.responses import HEALTH_CHECK, health_of
 from ssgovern.collector.skywalking import limits
 from ssgovern.collector.skywalking.agents import AgentName
 from ssgovern.collector.skywalking.backlog import AgentBacklog
@@ -110,20 +110,18 @@ class SkyWalkingPort(grpc.GenericRpcHandler):
     ) -> grpc.RpcMethodHandler[bytes, bytes] | None:
         """Return the handler of any method of SkyWalking's. Older agents name no package."""
         if handler_call_details.method == HEALTH_CHECK:
-            return grpc.unary_unary_rpc_method_handler(self._check_health)
+            return grpc.unary_unary_rpc_method_handler(self._health)
         package, _, method = handler_call_details.method.lstrip("/").rpartition(".")
         if package and not package.startswith("skywalking."):
             # An OTLP exporter that has the wrong port must not believe that its data arrived.
             return None
         return grpc.stream_unary_rpc_method_handler(partial(self._serve, self._readers.get(method)))
 
-    async def _check_health(
-        self, request: bytes, context: grpc.aio.ServicerContext[bytes, bytes]
-    ) -> bytes:
+    async def _health(self, request: bytes, call: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:
         try:
-            return health_of(request, b"skywalking.", self._membership)
+            return health_of(request, b"skywalking.", is_ready=self._membership.is_ready)
         except NotFoundError as error:
-            await context.abort(grpc.StatusCode.NOT_FOUND, error.message)
+            await call.abort(grpc.StatusCode.NOT_FOUND, error.message)
 
     async def _serve(
         self,

@@ -41,6 +41,7 @@ from ssgovern.sdk.client.operating.observed import Event, EventFilter, EventKind
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.console.rendering import service_url
 
+Pair = tuple[str, str]
 AskTelemetry = Callable[[TelemetryQuery[Any]], Awaitable[Any]]
 
 _STARTS = (EventKind.REGISTERED, EventKind.REPLACED)
@@ -243,12 +244,10 @@ async def from_calls(
     found: list[SystemChange] = []
     missing: list[MissingCollector] = []
 
-    async def versions(
-        times: dict[str, Any], services: Sequence[str]
-    ) -> tuple[int, dict[tuple[str, str], int]]:
+    async def versions(times: dict[str, Any], of: list[str]) -> tuple[int, dict[Pair, int]]:
         """Return the start of the range, and the first call of each service's versions."""
         query = TopologyQuery(**times, around=around, layers=True, top=_EDGES_MAX)
-        graph = await ask(query.focused(is_counting=True, is_whole=True, services=services))
+        graph = await ask(query.focused(is_counting=True, is_whole=True, services=of))
         missing.extend(graph.missing)
         layers = ((edge.callee, each) for edge in graph.edges for each in edge.layers)
         return graph.since_ms, {(name, e.version): e.first_ms for name, e in layers if e.version}
@@ -264,7 +263,12 @@ async def from_calls(
     new, counts = set(first_ms), Counter(name for name, _ in first_ms)
     if new and since_ms > 0:
         before = query_range(scope.namespace, since_ms - length_ms, since_ms)
-        _, earlier = await versions(before, scope.services or _searchable(first_ms, counts))
+        # Only the latest services are searched, and those with several versions always qualify.
+        last_ms = {name: ms for (name, _), ms in sorted(first_ms.items(), key=lambda e: e[1])}
+        sure_ms = sorted(ms for name, ms in last_ms.items() if counts[name] > 1)
+        unsearched_ms = sure_ms[: -limits.CHANGES_SERVICES_MAX]
+        some = [name for name, ms in last_ms.items() if unsearched_ms and ms >= unsearched_ms[-1]]
+        _, earlier = await versions(before, scope.services or some)
         new -= earlier.keys()
     latest = sorted(first_ms, key=lambda each: (-first_ms[each], each not in new, each))
     names = [each[0] for each in latest if each in new or counts[each[0]] > 1]
@@ -286,17 +290,6 @@ async def from_calls(
     more = len(services) > searched
     reasons = [f"data of {each.id} is missing: {each.reason}" for each in missing]
     return SystemChanges(changes=found, more=more, missing=reasons)
-
-
-def _searchable(first_ms: Mapping[tuple[str, str], int], counts: Counter[str]) -> list[str]:
-    """Return the services that can be among the latest, which are searched. Empty means all."""
-    latest_ms = {name: at_ms for (name, _), at_ms in sorted(first_ms.items(), key=lambda e: e[1])}
-    # A service with several versions is always a candidate, whatever ran earlier.
-    sure_ms = [at_ms for name, at_ms in latest_ms.items() if counts[name] > 1]
-    if len(sure_ms) <= limits.CHANGES_SERVICES_MAX:
-        return []
-    since_ms = sorted(sure_ms)[-limits.CHANGES_SERVICES_MAX - 1]
-    return [name for name, at_ms in latest_ms.items() if at_ms >= since_ms]
 
 
 async def _refined(

@@ -108,10 +108,9 @@ async def list_changes(
         until_ms=until_ms,
     )
     # The nodes may cut the items' changes to the list's length only if none is filtered out here.
-    is_filtered = bool(services) or rights != ChangeRights()
-    items_max = limits.CHANGES_MAX if is_filtered else query.limit
+    most = limits.CHANGES_MAX if services or rights != ChangeRights() else query.limit
     sources = [
-        partial(_from_items, cluster_client, scope, items_max),
+        partial(_from_items, cluster_client, scope, most),
         partial(instances.from_calls, ask, scope, query.limit),
         partial(instances.from_registry, cluster_client, scope, query.limit, rights.services),
     ]
@@ -181,16 +180,14 @@ async def _judged(
     )
 
 
-async def _from_items(
-    cluster_client: ClusterClient, scope: ChangeScope, limit: int
-) -> SystemChanges:
+async def _from_items(cluster_client: ClusterClient, scope: ChangeScope, top: int) -> SystemChanges:
     if scope.namespace == SYSTEM_NAMESPACE:
         # Its items are the platform's own state, which changes all the time.
         return SystemChanges(changes=[])
     by_node = await cluster_client.primaries_of(map(ShardId, range(SHARDS)))
 
     async def ask(node: NodeId) -> SystemChanges:
-        scan = ItemScan(**scope.model_dump(), shards=by_node[node], limit=limit)
+        scan = ItemScan(**scope.model_dump(), shards=by_node[node], limit=top)
         request = pb.TelemetryQueryRequest(query_json=scan.model_dump_json().encode())
         answer = await cluster_client.ask(
             node,

@@ -8,7 +8,7 @@ collector.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple, TypeVar
 
@@ -40,6 +40,7 @@ from ssgovern.server.api.http.console.site import Page, Site
 
 A = TypeVar("A", bound=TelemetryAnswer)
 T = TypeVar("T")
+_Ask = Callable[["PageVisit"], Coroutine[Any, Any, T]]
 
 TABS = (
     ("topology", ""),
@@ -56,8 +57,7 @@ A page whose `tab` is not among them has the menu entry `telemetry_TAB` instead.
 
 _INTERVAL_MS = 10_000
 _FRESH_S, _FRESH_S_OF_LONG_RANGES = 3.0, 30.0
-_SLICE = 25
-_TOGETHER_MAX = 3
+_SLICE, _TOGETHER_MAX = 25, 3
 
 
 class PageVisit:
@@ -146,20 +146,16 @@ class PageVisit:
         return self.call.renderer.piece(f"telemetry_{macro}", self.address, *values)
 
 
-async def of_each(visits: Sequence[PageVisit], ask: Callable[[PageVisit], Awaitable[T]]) -> list[T]:
+async def of_each(visits: Sequence[PageVisit], ask: _Ask[T]) -> list[T]:
     """Ask for a few namespaces at a time, so that their waits for a busy collector overlap."""
-    turns = asyncio.Semaphore(_TOGETHER_MAX)
-
-    async def in_turn(visit: PageVisit) -> T:
-        async with turns:
-            return await ask(visit)
-
+    tasks: list[asyncio.Task[T]] = []
     try:
-        async with TaskGroup() as tasks:
-            asking = [tasks.create_task(in_turn(each)) for each in visits]
+        for first in range(0, len(visits), _TOGETHER_MAX):
+            async with TaskGroup() as group:
+                tasks += [group.create_task(ask(each)) for each in visits[first:][:_TOGETHER_MAX]]
     except BaseExceptionGroup as failures:
         raise failures.exceptions[0] from None
-    return [each.result() for each in asking]
+    return [each.result() for each in tasks]
 
 
 class TelemetryPage(NamedTuple):

@@ -62,17 +62,12 @@ async def fill_tables(visit: PageVisit) -> None:
         return
     first, size = at.number("first", _SENDERS_MAX), limits.CONSOLE_PAGE
     rows = _rows(machines.machines, window, columns[:3])[first : first + size]
-    if names := {each.sender.machine for each in rows}:
+    if shown := sorted((each.sender for each in rows), key=lambda each: each.machine):
         # The ranking has already named the services, and finding them is the costly part.
-        plain = MachinesQuery(**wanted | {"service": ""})
-        detailed = await visit.ask(plain.focused(machines=sorted(names), has_placement=False))
-        samples = {each.machine: each.samples for each in detailed.machines}
-        shown = [
-            each.model_copy(update={"samples": samples.get(each.machine, each.samples)})
-            for each in sorted(machines.machines, key=lambda each: each.machine)
-            if each.machine in names
-        ]
-        rows = _rows(shown, window, columns[:3])
+        plain = of_machines.model_copy(update={"service": ""}).focused(has_placement=False)
+        detailed = await visit.ask(plain.focused(machines=[each.machine for each in shown]))
+        more = {each.machine: {"samples": each.samples} for each in detailed.machines}
+        rows = _rows([e.model_copy(update=more.get(e.machine)) for e in shown], window, columns[:3])
     visit.show("machines", "machines", rows, columns, measures.CONTAINER_LIMITS)
     runtimes = await visit.ask(of_runtimes.focused(**_ranking(own_columns[:1])))
     skip = at.number("skip", max(len(runtimes.runtimes) - 1, 0))
