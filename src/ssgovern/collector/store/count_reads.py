@@ -290,15 +290,14 @@ def read_samples(
         if not is_of_machines:
             names.equal(service=query.service, instance=query.instance)
             names.among(focus.services, "service")
-        senders = []
+        # Most series have a row near the end, so the earlier rows are searched only for the others.
+        senders, late = [], f"time_s >= {plan.until_s - 8 * plan.step_s}"
         if focus.ranked_by or (is_of_machines and focus.has_placement):
-            # Looking for one series of each sender costs far less than listing those of all rows.
-            # The other series matter only if that one is missing.
             sql = f"""
                 with senders as materialized (
                     select machine, service, instance, max(id) as id, list(id) as ids
                     from sample_names where {names} group by all),
-                seen as materialized (select distinct id from ({rows}) join senders using (id)),
+                seen as materialized (select id from ({rows}) join senders using (id) where {late}),
                 others as (
                     select id as sender, unnest(ids) as id from senders anti join seen using (id))
                 select machine, service, instance from senders where id in (
@@ -326,9 +325,10 @@ def read_samples(
             sql += f" order by {_SAMPLE_NAME} limit {query.top + 1}" if is_cut else ""
             return plan, [SampleTally(*row) for row in fetch(reader, sql, names.values)]
         sql = f"""
-            {named} select {_SAMPLE_NAME}, max(at_s), arg_max(value, at_s) from (
-                select id, max(time_s) as at_s, arg_max(total / n, time_s) as value from ({rows})
-                where id in (select id from named) group by id)
+            {named}, seen as materialized (from ({rows}) semi join named using (id) where {late})
+            select {_SAMPLE_NAME}, max(time_s), arg_max(total / n, time_s) from (
+                from seen union all from ({rows})
+                semi join (from named anti join seen using (id)) using (id) where not {late})
             join named using (id) group by {_SAMPLE_NAME}"""
         if is_cut and isinstance(query, queries.RuntimesQuery):
             sql += " qualify dense_rank() over (order by service, instance, machine)"

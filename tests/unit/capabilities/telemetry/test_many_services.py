@@ -262,10 +262,12 @@ def test_a_sender_is_listed_for_any_series_in_the_range(tmp_path: Path) -> None:
     with closing(Stores(tmp_path)) as stores:
         for service, name, ago_s in (
             *(("live", "jvm.a", 10), ("partly", "jvm.a", 800), ("gone", "jvm.a", 2_000)),
-            *(("partly", "jvm.b", 2_000), ("gone", "jvm.b", 2_000)),
+            *(("partly", "jvm.b", 2_000), ("gone", "jvm.b", 2_000), ("live", "jvm.a", 300)),
         ):
             sample = {"time_ms": NOW_MS - 1000 * ago_s, "name": name}
             stores.send("report", report(service, instance="a", machine="m", samples=[sample]))
         ranked = q.RuntimesQuery().focused(ranked_by=["core"], names=["jvm.cpu.time"])
         assert [each.service for each in stores.ask(ranked).runtimes] == ["live", "partly"]
         assert stores.ask(q.MachinesQuery()).machines[0].services == ["live", "partly"]
+        latest = [one for each in stores.ask(q.RuntimesQuery()).runtimes for one in each.samples]
+        assert [NOW_MS - each.time_ms for each in latest] == [10_000, 800_000]
