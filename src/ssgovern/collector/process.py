@@ -147,8 +147,7 @@ class Collector:
                     if self._is_shared:
                         self._start_others(tasks)
                     gc.freeze()
-                    # A lower threshold would scan the waiting requests at every commit.
-                    gc.set_threshold(500_000, 10, 20)
+                    gc.set_threshold(50_000, 20, 100)
                     on_ready(self.state())
                     alarms = tasks.create_task(self._alarms.run(self.federation), name="alarms")
                     ports.push_async_callback(cancelled, alarms)
