@@ -164,10 +164,10 @@ class MonitoredCompany:
             await asyncio.sleep(0.3)
         raise StartError(f"a collector exited: see {self._server.log}")
 
-    async def restart_as_two(self, stack: AsyncExitStack, cores: Sequence[int]) -> None:
-        """Restart the collector as two processes on these cores."""
+    async def restart(self, stack: AsyncExitStack, processes: int, cores: Sequence[int]) -> None:
+        """Restart the collector with so many processes on these cores."""
         await self._server.end(signal.SIGTERM)
-        await self._start_collector(stack, replace(self.place, server_cores=cores), 2)
+        await self._start_collector(stack, replace(self.place, server_cores=cores), processes)
         # The first process sends its senders away within a second of the other's start.
         await asyncio.sleep(2)
 
@@ -318,15 +318,12 @@ async def _miscounted(run: MonitoredCompany, load: AgentLoad, calls_before: int)
 async def _on_two_processes(
     run: MonitoredCompany, stack: AsyncExitStack, seconds: float, cores: Sequence[int]
 ) -> int:
-    """Send the same load to one process, and then to two behind the same address."""
-    run.agents.faults, shares, miscounted = {}, [], 0
-    for what in ("One process", "Two processes"):
-        if shares:
-            await run.restart_as_two(stack, cores)
-        processes, calls_before = (
-            [run.collector, *run.collector.children()],
-            await run.counted_calls(),
-        )
+    """Send the same load to one process, and then to two behind one address, on equal cores."""
+    run.agents.faults, shares, miscounted = {}, list[float](), 0
+    for count, what in enumerate(("One process", "Two processes"), start=1):
+        await run.restart(stack, count, cores)
+        processes = [run.collector, *run.collector.children()]
+        calls_before = await run.counted_calls()
         async with run.sending([run.ports["http"]]) as load:
             await asyncio.sleep(METRICS_PERIOD_S - PERIOD_S)
             shares.append((await _cost(what, load, seconds, *processes))["share of a core"].value)

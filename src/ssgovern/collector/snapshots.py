@@ -8,8 +8,9 @@ import os
 from concurrent.futures import Future, ThreadPoolExecutor
 
 from ssgovern.capabilities.telemetry.exchange import BACKUP_FILES
-from ssgovern.collector.store.counts import ORIGIN
+from ssgovern.collector.store.counts import ORIGIN, CountStore
 from ssgovern.collector.store.directory import CollectorDirectory
+from ssgovern.collector.store.metrics import MetricStore
 from ssgovern.collector.writer import TelemetryWriter
 from ssgovern.errors import DiskFullError, InvalidArgumentError, NotFoundError
 
@@ -20,7 +21,9 @@ class CountSnapshots:
     """Holds one copy at a time, in an unlinked file. Use it only from the event loop."""
 
     def __init__(self, writer: TelemetryWriter, place: CollectorDirectory, free_bytes: int) -> None:
-        self._stores = dict(zip(BACKUP_FILES, (writer.counts, writer.metrics), strict=True))
+        self._stores: dict[str, CountStore | MetricStore] = dict(
+            zip(BACKUP_FILES, (writer.counts, writer.metrics), strict=True)
+        )
         self._directory, self._free_bytes = place, free_bytes
         self._thread, self._held = ThreadPoolExecutor(1, "backup"), dict[str, Future[int]]()
         self._timer = asyncio.get_running_loop().call_soon(self._discard)
@@ -51,7 +54,7 @@ class CountSnapshots:
 
     def _discard(self) -> None:
         for copying in self._held.values():
-            copying.add_done_callback(lambda done: done.exception() or os.close(done.result()))
+            copying.add_done_callback(lambda e: None if e.exception() else os.close(e.result()))
         self._held.clear()
 
     def _copy(self, name: str) -> int:

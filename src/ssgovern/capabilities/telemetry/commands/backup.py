@@ -79,7 +79,8 @@ def restore(file: Path, directory: Path, collector: str | None) -> None:
     try:
         directory.mkdir(0o750, parents=True, exist_ok=True)
         with ZipFile(file) as archive, TemporaryDirectory(dir=directory) as drafts:
-            ids, places = _chosen(json.loads(archive.read("collectors.json")), collector), {}
+            ids = _chosen(json.loads(archive.read("collectors.json")), collector)
+            places: dict[str, Path] = {}
             if len(firsts := sorted({each.partition(".")[0] for each in ids})) > 1:
                 raise ConfigError(f"choose one of {', '.join(firsts)} with --collector")
             for id_, name in ((id_, name) for id_ in ids for name in BACKUP_FILES):
