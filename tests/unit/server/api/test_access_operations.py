@@ -222,7 +222,7 @@ _NATIVE_READS = """
     telemetry.alarm_history telemetry.changes telemetry.item_changes telemetry.item_clients
     telemetry.collectors telemetry.clients telemetry.query telemetry.admit telemetry.sender_rights
     transactions.status transactions.check_locks transactions.show transactions.list
-    transactions.locks transactions.count_stuck checks.admit
+    transactions.locks transactions.count_stuck checks.admit telemetry.backup
 """
 _CLIENTS_OWN = """
     REGISTER CLAIM RENEW GOODBYE checks.report backup.taken
