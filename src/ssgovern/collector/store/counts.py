@@ -266,8 +266,8 @@ class CountStore:
             samples = [row for e in batches if e.samples for row in self._sample_rows(e, totals)]
             rules = [row for each in batches if each.rules for row in self._rule_rows(each)]
             lost, signs = Counter(losses), _signs_of(batches)
-            for name, count in chain.from_iterable(each.losses.items() for each in batches):
-                lost[name] += count
+            for loss, count in chain.from_iterable(each.losses.items() for each in batches):
+                lost[loss] += count
             receipts = [batch.receipt for batch in batches if batch.receipt]
             columns = [[now_s] * len(receipts), *zip(*receipts, strict=True)]
             connection.begin()

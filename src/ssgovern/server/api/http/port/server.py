@@ -107,7 +107,8 @@ class HttpServer:
         self._descriptors = descriptors or Descriptors()
         self.outside = outside or ProxySettings()
         self.body_bytes_max = body_bytes_max
-        self.whole_app = app if isinstance(app, WholeApp) else None
+        offered: object = app
+        self.whole_app = offered if isinstance(offered, WholeApp) else None
         self._full_logged_s = -math.inf
         self._wall_ms = wall_ms
         self._gate = gate
