@@ -53,6 +53,7 @@ from support.waiting import wait_until
 import ssgovern
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.telemetry.collectors import COLLECTORS, find_collectors
+from ssgovern.transport.http2 import PREFACE
 
 pytestmark = pytest.mark.slow
 
@@ -323,7 +324,8 @@ def test_connections_leave_descriptors_for_the_stores(stack: ExitStack, tmp_path
     for port in (collector.port, collector.grpc_port) * 150:
         sender = stack.enter_context(socket.create_connection(("127.0.0.1", port), 60))
         with suppress(ConnectionError):
-            sender.sendall(b"GET / HTTP/1.1\r\nhost: a\r\n\r\n" if port == collector.port else b"")
+            get = b"GET / HTTP/1.1\r\nhost: a\r\n\r\n"
+            sender.sendall(get if port == collector.port else PREFACE)
             sender.recv(4096)
     assert collector.process is not None
     process = psutil.Process(collector.process.pid)
