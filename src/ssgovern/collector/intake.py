@@ -71,7 +71,8 @@ class Intake:
 
         Entering the block and calling the function both raise OverloadedError if the queue is full.
         """
-        share = 1.0 if signal == "report" else 0.75
+        # Metrics hold no counts of calls, cost the most, and catch up with their next totals.
+        share = 1.0 if signal == "report" else 0.5 if signal == "metrics" else 0.75
         reserved_bytes = 0
 
         def reserve(size_bytes: int) -> None:

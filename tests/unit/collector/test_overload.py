@@ -35,7 +35,7 @@ from ssgovern.collector.intake import Intake
 from ssgovern.collector.membership import CollectorMembership
 from ssgovern.collector.overload import OverloadGauge
 from ssgovern.collector.store.remote import RemoteSystem
-from ssgovern.errors import UnavailableError
+from ssgovern.errors import OverloadedError, UnavailableError
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
@@ -257,3 +257,12 @@ def test_only_a_long_queue_is_strained_by_waiting(
     with closing(Stores(tmp_path)) as stores, ThreadPoolExecutor(1) as thread:
         outcomes = asyncio.run(run(Intake(stores.writer, thread, lambda: NOW_MS)))
     assert {bool(each.dropped) for each in outcomes} == {is_shed}
+
+
+def test_metrics_are_refused_before_the_requests_that_hold_counts(stores: Stores) -> None:
+    with ThreadPoolExecutor(1) as thread:
+        intake = Intake(stores.writer, thread, lambda: NOW_MS)
+        with intake.room("traces") as reserve:
+            reserve(limits.TELEMETRY_QUEUE_BYTES_MAX // 2 + 1)
+            with intake.room("logs"), pytest.raises(OverloadedError), intake.room("metrics"):
+                pytest.fail("metrics were admitted")
