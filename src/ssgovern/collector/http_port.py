@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable, Mapping
-from contextlib import suppress
 
 from google.protobuf.json_format import MessageToJson
 from starlette.types import Receive, Scope, Send
@@ -45,7 +44,6 @@ from ssgovern.sdk.telemetry.collectors import PROTOBUF, REPORT_PATH
 from ssgovern.server.api.foreign.http import JSON, Response, json_bytes, text_response
 from ssgovern.server.api.http.cancellation import ListenerLeft
 from ssgovern.server.api.http.port.proxies import is_of_browser
-from ssgovern.server.api.http.port.whole_requests import Reply
 from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
 from ssgovern.server.api.http.request import headers_of
 from ssgovern.transport.refused_clients import RefusalLog
@@ -108,30 +106,22 @@ class CollectorApp:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Answer one request."""
-        headers, sender = headers_of(scope["headers"]), (scope.get("client") or ("",))[0]
-        with suppress(ListenerLeft):
-            reply = await self.reply(scope["method"], scope["path"], headers, receive, sender)
-            await send({"type": "http.response.start", "status": reply[0], "headers": reply[1]})
-            await send({"type": "http.response.body", "body": reply[2]})
-
-    async def reply(
-        self, method: str, path: str, headers: Mapping[str, str], receive: Receive, sender: str
-    ) -> Reply:
-        """Return the response to a request. Raises ListenerLeft if its body never arrives."""
+        headers = headers_of(scope["headers"])
         # Remove extra slashes, because senders are often configured with an endpoint that ends in a
         # slash.
-        if path not in _SIGNALS:
+        if (path := scope["path"]) not in _SIGNALS:
             path = "/" + "/".join(filter(None, path.split("/")))
         try:
-            response = await self._answer(method, path, headers, receive, sender)
+            sender = (scope.get("client") or ("",))[0]
+            response = await self._answer(scope["method"], path, headers, receive, sender)
         except ListenerLeft:
-            raise
+            return
         except SsGovernError as error:
-            if method == "POST" and path not in self._queries:
+            if scope["method"] == "POST" and path not in self._queries:
                 self._refusals.note(sender, error.message, error.code)
             response = _problem(error) if path in self._queries else _status(error, headers)
         except Exception:
-            log.exception("%s %.200s failed", method, path)
+            log.exception("%s %.200s failed", scope["method"], path)
             response = text_response("internal error; see the collector's log", 500)
         pairs = [
             (b"content-type", response.media_type.encode()),
@@ -139,7 +129,8 @@ class CollectorApp:
         ]
         if response.status == 503:
             pairs.append((b"retry-after", b"1"))
-        return response.status, pairs, response.body
+        await send({"type": "http.response.start", "status": response.status, "headers": pairs})
+        await send({"type": "http.response.body", "body": response.body})
 
     async def _answer(
         self, method: str, path: str, headers: Mapping[str, str], receive: Receive, sender: str

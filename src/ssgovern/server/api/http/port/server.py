@@ -39,7 +39,6 @@ from ssgovern.errors import (
 from ssgovern.model.hosts import counted_as
 from ssgovern.server.api.http.port.connection_limits import ConnectionTable
 from ssgovern.server.api.http.port.proxies import ProxySettings
-from ssgovern.server.api.http.port.whole_requests import WholeApp, WholeRequest, whole_request
 from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
 from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, OPENED_EXTENSION, TIME_EXTENSION
 from ssgovern.server.api.http.sse import not_now
@@ -107,8 +106,6 @@ class HttpServer:
         self._descriptors = descriptors or Descriptors()
         self.outside = outside or ProxySettings()
         self.body_bytes_max = body_bytes_max
-        offered: object = app
-        self.whole_app = offered if isinstance(offered, WholeApp) else None
         self._full_logged_s = -math.inf
         self._wall_ms = wall_ms
         self._gate = gate
@@ -337,10 +334,6 @@ class HttpConnection(HttpToolsProtocol):
             if self._discarded_bytes > limits.HTTP_LINGER_BYTES_MAX:
                 self.transport.abort()
             return
-        app = None if self._is_proxy else self._host.whole_app
-        if app and self in self._host.room.idle and (request := whole_request(data)):
-            self._begin_whole(app, request)
-            return
         if self._in_head:
             self._read_bytes += len(data)
         self._on_receiving()
@@ -349,30 +342,6 @@ class HttpConnection(HttpToolsProtocol):
             # The limit is checked on the raw bytes, because the parser reports a header only once
             # the header is complete.
             self._refuse(*_head_too_large())
-
-    def _begin_whole(self, app: WholeApp, request: WholeRequest) -> None:
-        self._host.room.on_request(self)
-        try:
-            self._host.make_busy(self, self.address)
-        except OverloadedError as error:
-            self._refuse(error, 503)
-            return
-        self._set_timeout(self._host.bounds.request_ms)
-        self.cycle = self._answering = request  # type: ignore[assignment]
-        self.tasks.add(self.loop.create_task(self._answer_whole(app, request)))
-
-    async def _answer_whole(self, app: WholeApp, request: WholeRequest) -> None:
-        sender = self.client[0] if self.client else ""
-        try:
-            reply = await app.reply("POST", request.path, request.headers, request.receive, sender)
-        finally:
-            self.tasks.discard(asyncio.current_task())
-        if not request.disconnected and self._is_open:
-            request.response_complete = True
-            self.transport.write(request.encoded(reply, self.server_state.default_headers))
-            if not request.keep_alive:
-                self.transport.close()
-            self.on_response_complete()
 
     def _parse(self, data: bytes) -> None:
         """Feed the parser, ignoring requests for a protocol upgrade (RFC 9110, 7.8).
@@ -391,7 +360,7 @@ class HttpConnection(HttpToolsProtocol):
             except HttpParserError:
                 if data.startswith(TLS_HELLO):
                     self._host.refusals.note(self.address, NO_TLS)
-                if self.cycle is None and data.startswith(PREFACE):
+                if self._answering is None and data.startswith(PREFACE):
                     self._read_bytes = 0
                     self._host.refusals.turn_away(self.transport, data, _ONLY_HTTP1)
                 else:
