@@ -52,8 +52,6 @@ Ts = TypeVarTuple("Ts")
 _SWITCH_S, _QUERY_SWITCH_S = sys.getswitchinterval(), 0.001
 """A query takes the interpreter's lock many times, and waits this long while others hold it."""
 
-_QUERIES = QUERIES | {NotableQuery.kind: NotableQuery}
-
 
 class Federation:
     """Answers queries from the data of all collectors.
@@ -200,9 +198,10 @@ def parse_question(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
     """
     try:
         question = Question.model_validate_json(body)
-        if question.kind not in _QUERIES:
+        kind = NotableQuery if question.kind == NotableQuery.kind else QUERIES.get(question.kind)
+        if kind is None:
             raise UnsupportedTypeError(f"{NO_SUCH_QUERY} {question.kind!r}: upgrade it")
-        query = _QUERIES[question.kind].model_validate(question.query)
+        query = kind.model_validate(question.query)
         return query.focused(**dict(question.focus)), question
     except ValidationError as error:
         name = ".".join(map(str, error.errors()[0]["loc"]))[:100] or "body"

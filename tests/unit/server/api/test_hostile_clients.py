@@ -144,15 +144,16 @@ def test_a_client_that_stops_reading_is_disconnected() -> None:
 
     async def body(stage: Stage) -> None:
         await fill(stage, 500, metadata={"k": "v" * 200})
+        earlier = set(stage.node.server._connections)
         deaf = await stage.client("deaf")
+        [connection] = set(stage.node.server._connections) - earlier
         deaf.stop_reading()
         request = native_pb2.GetRequest(service=key_to_wire(ORDERS)).SerializeToString()
         heartbeat = encode_frame(Kind.REQUEST, MessageType.HEARTBEAT, 1, b"")
         for n in range(200):
             await deaf.send(encode_frame(Kind.REQUEST, MessageType.GET, n + 1, request))
-        open_before = len(stage.node.server)
         seconds = 0
-        while len(stage.node.server) >= open_before:
+        while connection in stage.node.server._connections:
             await deaf.send(heartbeat)
             await asyncio.sleep(1.0)
             seconds += 1

@@ -18,6 +18,7 @@ from ssgovern.capabilities.rules import doctor as rules
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.capabilities.transactions import doctor as transactions
 from ssgovern.cli.doctor.visit import DoctorCheck, DoctorVisit
+from ssgovern.errors import UnavailableError
 from ssgovern.sdk.rules.language.items import DocumentName
 
 
@@ -62,7 +63,9 @@ def test_rollouts(fields: dict[str, Any], levels: list[str]) -> None:
     }
     body = RolloutList.model_validate({"rollouts": [rollout | fields]}).model_dump_json()
     registry = Mock()
-    registry.capability.return_value.ask = AsyncMock(return_value=Canned(body_json=body))
+    registry.namespace = "prod"
+    answers = Canned(body_json=body), UnavailableError("no collector runs")
+    registry.capability.return_value.ask = AsyncMock(side_effect=answers)
     assert [each.split()[0] for each in said(rollouts.check, registry)] == levels
 
 
