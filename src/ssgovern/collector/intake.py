@@ -23,6 +23,11 @@ from ssgovern.collector.overload import OverloadGauge
 from ssgovern.collector.writer import Stored, TelemetryWriter
 from ssgovern.errors import OverloadedError, SsGovernError, UnavailableError
 
+_SHARES: dict[Signal, tuple[float, float]] = {"report": (1.0, 1.0), "metrics": (0.2, 0.5)}
+"""How much of the queue's requests and bytes a signal may use, if not three quarters. Metrics hold
+no counts of calls, cost the most, and catch up with their next totals, so they are refused first.
+"""
+_REFUSED = LossName("", "", "requests", "overload")
 _MAINTAIN_S = 2.0
 _LOADED_RECORDS = 1_000
 """A commit with at least this many spans and log lines means that the collector is under load."""
@@ -71,17 +76,16 @@ class Intake:
 
         Entering the block and calling the function both raise OverloadedError if the queue is full.
         """
-        # Metrics hold no counts of calls, cost the most, and catch up with their next totals.
-        share = 1.0 if signal == "report" else 0.5 if signal == "metrics" else 0.75
+        requests_share, bytes_share = _SHARES.get(signal, (0.75, 0.75))
         reserved_bytes = 0
 
         def reserve(size_bytes: int) -> None:
             nonlocal reserved_bytes
             if (
-                self._requests > share * limits.TELEMETRY_REQUESTS_MAX
-                or self.queued_bytes + size_bytes > share * limits.TELEMETRY_QUEUE_BYTES_MAX
+                self._requests > requests_share * limits.TELEMETRY_REQUESTS_MAX
+                or self.queued_bytes + size_bytes > bytes_share * limits.TELEMETRY_QUEUE_BYTES_MAX
             ):
-                self.refuse()
+                self.lose(_REFUSED, holds_counts=signal != "metrics")
                 raise OverloadedError("the collector's queue is full: retry later")
             self.queued_bytes += size_bytes
             reserved_bytes += size_bytes
@@ -119,14 +123,14 @@ class Intake:
 
     def refuse(self) -> None:
         """Count a request for which there was no room."""
-        self.lose(LossName("", "", "requests", "overload"))
+        self.lose(_REFUSED)
 
-    def lose(self, name: LossName, count: int = 1) -> None:
+    def lose(self, name: LossName, count: int = 1, *, holds_counts: bool = True) -> None:
         """Count items that never reached the writer."""
         if count:
             self._losses[name] += count
             self._has_refused |= name.why == "overload"
-            if name.why in ("overload", "unstored"):
+            if holds_counts and name.why in ("overload", "unstored"):
                 self._writer.gaps.add(self._wall_ms())
 
     def _note_delay(self, delay_s: float) -> None:

@@ -266,3 +266,4 @@ def test_metrics_are_refused_before_the_requests_that_hold_counts(stores: Stores
             reserve(limits.TELEMETRY_QUEUE_BYTES_MAX // 2 + 1)
             with intake.room("logs"), pytest.raises(OverloadedError), intake.room("metrics"):
                 pytest.fail("metrics were admitted")
+    assert not stores.writer.gaps.periods
