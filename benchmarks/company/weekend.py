@@ -2,8 +2,8 @@
 
 The reference company makes 259 million traces in 72 hours, and has 20 GB for them. This run sends
 as many traces for each byte of its budget, and goes on until the budget has turned over five times.
-One trace in a hundred fails, and one service has an outage at the start. The exit code is 1 unless
-every failed trace is whole at the end, and the console leads from the outage's alarm to a trace.
+One trace in a hundred fails, and one service is down until its alarm fires. The exit code is 1
+unless every failed trace is whole at the end, and the console leads from that alarm to a trace.
 """
 
 import argparse
@@ -31,7 +31,6 @@ from ssgovern.collector.store.segments import DuckRecords
 
 _TRACES_PER_BYTE = 72 * 3_600 * 1_000 / 20e9
 _TURNOVERS = 5
-_OUTAGE_S = 45
 _SPANS = 4
 _THROWN = "java.lang.IllegalStateException: the stock of order %d is negative"
 
@@ -73,7 +72,7 @@ class DiskWatch:
 
     def __init__(self, directory: Path) -> None:
         self._directory, self._sizes = directory, dict[str, int]()
-        self.most_bytes = 0
+        self.most_bytes = self.counts_bytes = 0
 
     def look(self) -> int:
         """Return the bytes of all files of whole records that have ever existed."""
@@ -81,6 +80,7 @@ class DiskWatch:
         for each in self._directory.rglob("*.duckdb*"):
             if (size := _size_of(each)) and not each.name.startswith("metrics"):
                 sizes[each.name] = size
+        self.counts_bytes = sum(size for k, size in sizes.items() if k.startswith("counts"))
         self.most_bytes = max(self.most_bytes, sum(sizes.values()))
         self._sizes |= {k: size for k, size in sizes.items() if re.fullmatch(r"\d+\.duckdb", k)}
         return sum(self._sizes.values())
@@ -95,9 +95,9 @@ def _size_of(path: Path) -> int:
 
 async def _from_the_alarm(run: MonitoredCompany, service: str) -> bool:
     """Follow the console's links from the history of alarms to a failed trace."""
-    text, _ = await run.page(f"/telemetry/alarms?service={service}")
+    text, _ = await run.page("/telemetry/alarms")
     for name, link in (
-        ("the alarm", r'href="([^"]*/alarm\?[^"]*until=[^"]*)">errors<'),
+        ("the alarm", rf'href="([^"]*/alarm\?service={service}&amp;name=errors&amp;until=[^"]*)"'),
         ("its failed traces", r'href="([^"]*/traces\?[^"]*failed=1[^"]*)"'),
         ("a trace", r'href="([^"]*/traces/[0-9a-f]{32}[^"]*)"'),
     ):
@@ -135,16 +135,18 @@ async def _measure(asked: argparse.Namespace, place: Place, cores: list[int]) ->
         run.agents = agents = WeekendAgents(run.company, asked.rate)
         await run.start(stack, 0, cores, budget_bytes)
         victim, disk, began_s = run.company.services[0], DiskWatch(directory), time.monotonic()
-        async with run.sending([run.ports["http"]], signals=["traces", "logs"]) as load:
+        async with run.sending([run.ports["http"]], signals=["traces", "logs"]):
             agents.down = victim.number
-            await asyncio.sleep(_OUTAGE_S)
-            agents.down, said_s = None, 0.0
+            said_s = 0.0
             while (turns := disk.look() / budget_bytes) < _TURNOVERS or (
                 agents.traces < _TRACES_PER_BYTE * budget_bytes
             ):
+                if (victim.name, "errors") in run.late_s:
+                    agents.down = None
                 if time.monotonic() > said_s + 60:
                     said_s = time.monotonic()
-                    print(f"  {agents.traces:,} traces, {turns:.1f} times the budget", flush=True)
+                    outage = "" if agents.down is None else "; no alarm yet"
+                    print(f"  {agents.traces:,} traces, {turns:.1f} times the budget{outage}")
                 await asyncio.sleep(0.5)
             agents.each = 0
             await asyncio.sleep(2 * PERIOD_S)
@@ -152,7 +154,8 @@ async def _measure(asked: argparse.Namespace, place: Place, cores: list[int]) ->
         print(
             f"{agents.traces:,} traces in {time.monotonic() - began_s:.0f} s, as in {hours:.0f}"
             f" hours with 20 GB: {turns:.1f} times the budget, which was used to at most"
-            f" {disk.most_bytes / budget_bytes:.0%}; {load.counts['counted']} requests only counted"
+            f" {disk.most_bytes / budget_bytes:.0%}, by counts to"
+            f" {disk.counts_bytes / budget_bytes:.0%}"
         )
         is_found = await _from_the_alarm(run, victim.name)
         run.collector.kill()

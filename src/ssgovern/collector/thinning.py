@@ -34,13 +34,17 @@ class Thinner:
         self._thinning, self._thread, self._ask = thinning, thread, ask
         self._failures = 0
         self._missing = ""
+        self._is_urgent = False
 
     async def run(self) -> None:
-        """Thin until cancelled. A backlog takes at most half of the writer's time."""
+        """Thin until cancelled. Within the budget, that takes at most half of the time."""
         clock = asyncio.get_running_loop().time
         while True:
             began_s = clock()
-            await asyncio.sleep(clock() - began_s if await self.step() else _PAUSE_S)
+            if not await self.step():
+                await asyncio.sleep(_PAUSE_S)
+            elif not self._is_urgent:
+                await asyncio.sleep(clock() - began_s)
 
     async def step(self) -> bool:
         """Make one move; return False if there is none to make now."""
@@ -49,6 +53,7 @@ class Thinner:
             move = await in_thread(self._thread, self._thinning.next_move)
             if move is None:
                 return False
+            self._is_urgent = move.is_urgent
             if self._failures >= _FAILURES_MAX and move.is_urgent:
                 log.error("%s cannot be thinned, and is deleted whole", move.source.path)
                 await in_thread(self._thread, self._thinning.give_up, move)
