@@ -211,6 +211,17 @@ def test_a_trace_stays_whole_across_files_and_collectors(opened: Opener) -> None
     assert kept == [(2, 0), (2, 0), (2, 1), (0, 0)]
 
 
+def test_a_long_job_keeps_its_late_children(opened: Opener) -> None:
+    """The job's own span began an hour before them, and arrives after them."""
+    one = opened()
+    one.add_span(job := one.new_trace())
+    one.add_bulk()
+    one.next_file()
+    one.add_span(job, at_ms=NOW_MS - 3_600_000, ms=3_700_000, **_FAILED)
+    assert one.thin_once()
+    assert one.kept(job) == (2, 0)
+
+
 def test_thinning_waits_for_a_missing_collector_within_the_budget(
     opened: Opener, caplog: pytest.LogCaptureFixture
 ) -> None:

@@ -93,8 +93,10 @@ def notable_traces(
     near = [
         each for each in files.attached if since_us <= each.last_us and each.first_us < until_us
     ]
+    # The span of a long job began long before its last children.
+    ends = {"spans": "time_us + duration_us", "logs": "time_us"}
     parts = [
-        _notable(file, table, f"time_us >= {since_us} and time_us < {until_us}", slow_ms)
+        _notable(file, table, f"{ends[table]} >= {since_us} and time_us < {until_us}", slow_ms)
         for file in sorted(near, key=remoteness)[:_NEAR_FILES_MAX]
         if not file.is_emptied
         for table in TABLES
