@@ -14,6 +14,7 @@ from typing import Any
 
 import duckdb
 import pytest
+from support.archives import extract
 from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, report, span, spans_of
 
 from ssgovern.capabilities.telemetry import limits
@@ -345,3 +346,12 @@ def test_thinned_files_survive_a_takeover(tmp_path: Path, moves: int) -> None:
         assert [both.kept(each) for each in kept] == [(1, 1), (1, 0), (1, 1)]
         assert both.thin_once()
         assert [both.kept(each) for each in kept] == [(1, 1), (0, 0), (1, 1)]
+
+
+def test_a_thinned_file_of_format_8_opens_whole(opened: Opener, tmp_path: Path) -> None:
+    """It holds one failed trace, and the time until which its period was thinned."""
+    archive = Path(__file__).parents[2] / "formats/8/thinned.tar.xz"
+    extract(archive, tmp_path / "a")
+    one = opened()
+    assert one.kept((1).to_bytes(16)) == (2, 1)
+    assert one.records.history.thinned_until_ms == NOW_MS
