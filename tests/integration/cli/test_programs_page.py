@@ -155,4 +155,4 @@ def test_systemd_signals_only_the_wrapper() -> None:
     """The systemd unit signals only the wrapper, so the program is drained before it stops."""
     unit = block("ini", "ExecStart=")
     assert "KillMode=mixed" in unit.splitlines()
-    assert " run payments --port 8000 -- " in unit
+    assert " run payments --port 8000 --version v1 -- " in unit
