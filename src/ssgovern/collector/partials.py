@@ -51,6 +51,7 @@ _TRACE_LOGS_MAX = 500
 _AROUND_MS = 3_600_000
 _SAME_MS_LINES_MAX = 2_000
 _TEXT_BYTES_MAX = 8 << 20
+_OVERLOADED = "it was overloaded in this range, and stored no ordinary spans and log lines then"
 
 
 class PartialAnswer(BaseModel):
@@ -85,9 +86,9 @@ class PartialAnswer(BaseModel):
     notable: list[records.NotableTrace] = []
     thinned_until_ms: int = 0
     gap: MissingCollector | None = None
-    """Set if rows may be missing because a store that the collectors share is partly down.
+    """Set if rows may be missing, because of overload or because a shared store is partly down.
 
-    It names that store and the reason. Answers list such a store among the missing collectors.
+    It names the collector or store, and the reason. Answers list it among the missing collectors.
     """
 
 
@@ -119,6 +120,11 @@ def _read(
     partial = PartialAnswer(since_ms=scope.since_ms, until_ms=scope.until_ms)
     if query.action == "telemetry-read" and scope.since_ms < state.thinned_until_ms:
         partial.thinned_until_ms = state.thinned_until_ms
+    if isinstance(query, queries.RecordsQuery) and any(
+        since < scope.until_ms and scope.since_ms < until
+        for since, until in writer.overloads.periods
+    ):
+        partial.gap = MissingCollector(id=state.id, reason=_OVERLOADED)
     match query:
         case queries.CallsQuery():
             plan, partial.calls, partial.first_call_s = read_calls(counts, scope, query)

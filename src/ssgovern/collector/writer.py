@@ -85,6 +85,8 @@ class TelemetryWriter:
         self.stored = dict.fromkeys(("calls", "spans", "logs", "samples", "metrics"), 0)
         self.gaps = CountGaps()
         """When requests were refused or late. Only the event loop adds to it."""
+        self.overloads = CountGaps()
+        """When ordinary records were only counted. Only the writer's thread adds to it."""
         self.disk_bytes = 0
         self._maintained_s = 0
         self._dropped_s: dict[str, int] = {}
@@ -201,6 +203,8 @@ class TelemetryWriter:
                 self._arrivals.apply(batch)
             if self._problems[_ORDINARY]:
                 drop_ordinary(batch, 1000 * self._settings.slow_ms)
+        if self._problems[_ORDINARY]:
+            self.overloads.add(1000 * (now_s + 1))
         if not any(batch.spans or batch.logs for batch in batches):
             return
         try:

@@ -267,3 +267,15 @@ def test_metrics_are_refused_before_the_requests_that_hold_counts(stores: Stores
             with intake.room("logs"), pytest.raises(OverloadedError), intake.room("metrics"):
                 pytest.fail("metrics were admitted")
     assert not stores.writer.gaps.periods
+
+
+def test_a_search_of_an_overloaded_period_says_so(stores: Stores) -> None:
+    """Later searches and the counts of calls are complete."""
+    stores.writer.shed(is_overloaded=True)
+    stores.send("traces", spans_of("a", span()))
+    stores.writer.shed(is_overloaded=False)
+    stores.maintain(later_s=120)
+    for query in (q.TracesQuery(), q.LogsQuery()):
+        assert ["overloaded" in each.reason for each in stores.ask(query).missing] == [True]
+    for query in (q.TracesQuery(since="1m"), q.ServiceCallsQuery()):
+        assert not stores.ask(query).missing
