@@ -120,7 +120,7 @@ def main() -> None:
     if lacking := [name for name in names if not applications <= columns.get(name, {}).keys()]:
         sys.exit(f"{REPORT} lacks a run of all applications for: {', '.join(lacking)}")
     for language, folder in enumerate(_LANGUAGES):
-        page = ROOT / f"docs/{folder}/explanation/guarantees.md"
+        page = ROOT / f"docs/{folder}/reference/client-faults.md"
         first, *rests = _TABLE.split(page.read_text("utf-8"))
         parts = (_table(each, language) + rest for each, rest in zip(_TABLES, rests, strict=True))
         page.write_text("".join((first, *parts)), "utf-8")
