@@ -11,7 +11,7 @@ AREA ?=
 NACOS_JAR ?= nacos-server.jar
 
 .DEFAULT_GOAL := help
-.PHONY: help run test oldest compat soak zoo check lint format sim bench figures docs site proto manifests lock audit release clean distclean venv venv-dev venv-oldest
+.PHONY: help run test oldest compat soak zoo check lint format sim bench figures docs references site proto manifests lock audit release clean distclean venv venv-dev venv-oldest
 .PHONY: test-all test-rest test-e2e test-console test-privileged test-release test-sim test-compiled test-java test-site test-image
 
 help: ## Show this list
@@ -114,6 +114,10 @@ figures: venv-dev ## Measure the published figures and write their tables: NACOS
 docs: venv-dev ## Check the links in the documents
 	@echo "==> docs: links"
 	@$(BIN)/python scripts/check_docs.py
+
+references: venv-dev ## Generate the references of commands, settings, limits and HTTP from the code
+	@echo "==> references: docs/en/reference/"
+	@PYTHONPATH=scripts $(BIN)/python -m manual.references
 
 site: venv-dev ## Build the manual as a searchable site in site/, and check its links
 	@PYTHONPATH=scripts $(BIN)/python -m manual

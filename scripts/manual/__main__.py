@@ -9,7 +9,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from manual import commands, http_api, limits, python_api, settings
+from manual import python_api
 from manual.checking import faults_of
 from manual.pages import CHINESE, ENGLISH, ROOT, Language, Tree
 from manual.searching import SEPARATOR, add_index_entries
@@ -93,8 +93,7 @@ def _build(language: Language, generated: dict[str, str], folder: Path) -> None:
 
 def main() -> None:
     """Write site/, with the Chinese pages in site/zh/."""
-    generated = python_api.pages() | commands.pages() | settings.pages() | http_api.pages()
-    generated |= limits.pages()
+    generated = python_api.pages()
     shutil.rmtree(_SITE, ignore_errors=True)
     for language in (ENGLISH, CHINESE):
         with tempfile.TemporaryDirectory() as folder:

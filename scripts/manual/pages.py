@@ -92,16 +92,20 @@ class Tree:
                 levels[-2].append({heading: levels[-1]})
                 continue
             place = self._add(posixpath.normpath(posixpath.join(posixpath.dirname(contents), link)))
-            below: Navigation = [
-                {text.partition("\n")[0].removeprefix("# "): name}
-                for name, text in self._generated.items()
-                if name.startswith(place.replace(".md", "/"))
-            ]
+            below = self._pages_below(place)
             levels[-1].append({title: [{title: place}, *below] if below else place})
         pages = (str(e.relative_to(ROOT)) for e in (ROOT / contents).parent.rglob("*.md"))
         if left_out := sorted(each for each in pages if _place_of(each) not in self._sources):
             raise SystemExit(f"{contents} does not list {', '.join(left_out)}")
         return levels[0]
+
+    def _pages_below(self, place: str) -> Navigation:
+        """Add the pages in the folder that is named after a page, such as one for each command."""
+        folder = place.replace(".md", "/")
+        texts = {name: text for name, text in self._generated.items() if name.startswith(folder)}
+        for path in sorted((ROOT / "docs/en" / folder).glob("*.md")):
+            texts[self._add(str(path.relative_to(ROOT)))] = path.read_text("utf-8")
+        return [{text.partition("\n")[0].removeprefix("# "): name} for name, text in texts.items()]
 
     def write(self, folder: Path) -> None:
         """Write all pages, and the files that they link to."""

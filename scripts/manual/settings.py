@@ -7,6 +7,8 @@ import json
 from manual.tables import plain, table
 from ssgovern.server.node.config.keys import ConfigKey, config_keys
 
+_DEFAULTS_OF_THE_MACHINE = {"node.name": "The host name"}
+
 
 def pages() -> dict[str, str]:
     """Return the page, with a table for each section of the file."""
@@ -23,5 +25,5 @@ def pages() -> dict[str, str]:
 def _row(key: ConfigKey) -> tuple[str, str, str]:
     meaning = f"{key.description[0].upper()}{key.description[1:]}."
     allowed = f" Allowed: {key.allowed}." if key.kind is not bool else ""
-    default = json.dumps(key.default, default=str)
-    return f"`{key.name}`", plain(meaning + allowed), f"`{default}`"
+    default = _DEFAULTS_OF_THE_MACHINE.get(key.name, f"`{json.dumps(key.default, default=str)}`")
+    return f"`{key.name}`", plain(meaning + allowed), default
