@@ -56,6 +56,12 @@ _ORIGIN = {
     "zh": "这些数字来自 {date} 对版本 {version}（提交 {commit}）的一次运行。机器为 {machine}。"
     "对比对象为 {peers}。",
 }
+_LEVEL_FACTOR_MAX = 1.1
+"""One run cannot show who is ahead if the figures are closer than this."""
+_STANDINGS = {
+    "en": {"ahead": "**Ahead** of {}", "behind": "**Behind** {}", "level": "**Level** with {}"},
+    "zh": {"ahead": "**领先**于 {}", "behind": "**落后**于 {}", "level": "与 {} **持平**"},
+}
 
 
 def figures_of(row: Row, measured: Mapping[str, Figures]) -> Figures:
@@ -69,12 +75,21 @@ def figures_of(row: Row, measured: Mapping[str, Figures]) -> Figures:
     return {name: figures[name] for name in names}
 
 
-def _cells(row: Row, run: StoredRun) -> str:
+def _standing(ours: float, theirs: float, unit: Unit) -> Literal["ahead", "behind", "level"]:
+    """Compare two figures. More is better for a rate; every other figure is a cost or a loss."""
+    if max(ours, theirs) <= min(ours, theirs) * _LEVEL_FACTOR_MAX:
+        return "level"
+    is_better = ours > theirs if unit == "/s" else ours < theirs
+    return "ahead" if is_better else "behind"
+
+
+def _cells(row: Row, run: StoredRun, language: Language) -> str:
     (_, ours), *peers = figures_of(row, run["steps"][row["step"]]).items()
     compared = []
     for name, theirs in peers:
         ratio = f" ({ours[0] / theirs[0]:.2f} ×)" if ours[0] and theirs[0] else ""
-        compared.append(f"{name}: {humane(*theirs)}{ratio}")
+        standing = _STANDINGS[language][_standing(ours[0], *theirs)].format(name)
+        compared.append(f"{standing}: {humane(*theirs)}{ratio}")
     return f"{humane(*ours)} | {'; '.join(compared)}"
 
 
@@ -86,7 +101,7 @@ def page_table(groups: list[Group], run: StoredRun, language: Language) -> Itera
     for group in groups:
         yield f"| **{group[language]}** | | | |"
         for row in group["row"]:
-            yield f"| {row[language]} | {_cells(row, run)} | `{row['step']}` |"
+            yield f"| {row[language]} | {_cells(row, run, language)} | `{row['step']}` |"
     yield ""
     yield _ORIGIN[language].format(**run, peers=", ".join(run["versions"]))
 
@@ -97,7 +112,7 @@ def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Ite
     yield f"| {what} | {OURS} | {compared} |"
     yield "|---|---:|---|"
     for row in (row for group in groups for row in group["row"] if "readme" in row):
-        yield f"| {row['readme'][language]} | {_cells(row, run)} |"
+        yield f"| {row['readme'][language]} | {_cells(row, run, language)} |"
 
 
 def with_table(document: str, lines: Iterator[str]) -> str:

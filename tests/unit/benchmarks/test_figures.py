@@ -7,6 +7,7 @@ import json
 import pytest
 
 from benchmarks.figures import documents, tables
+from benchmarks.report import Unit
 
 ROW = tables.Row(step="s", title=".*: rate", peers=["etcd"], en="Writes", zh="写入")
 
@@ -19,11 +20,20 @@ def test_the_documents_show_the_stored_result() -> None:
 
 
 @pytest.mark.parametrize(
-    ("ours", "cells"), [(500.0, "500/s | etcd: 2,000/s (0.25 ×)"), (0.0, "0/s | etcd: 2,000/s")]
+    ("ours", "unit", "cells"),
+    [
+        (500.0, "/s", "500/s | **Behind** etcd: 2,000/s (0.25 ×)"),
+        (0.0, "/s", "0/s | **Behind** etcd: 2,000/s"),
+        (2400.0, "/s", "2,400/s | **Ahead** of etcd: 2,000/s (1.20 ×)"),
+        (2100.0, "/s", "2,100/s | **Level** with etcd: 2,000/s (1.05 ×)"),
+        (1900.0, "", "1,900 | **Level** with etcd: 2,000 (0.95 ×)"),
+        (0.0, "", "0 | **Ahead** of etcd: 2,000"),
+        (4000.0, "", "4,000 | **Behind** etcd: 2,000 (2.00 ×)"),
+    ],
 )
-def test_a_row_shows_its_peer_and_the_factor(ours: float, cells: str) -> None:
+def test_a_row_shows_who_is_ahead_and_the_factor(ours: float, unit: Unit, cells: str) -> None:
     """The factor is ours divided by the peer's, and an undeclared peer is left out."""
-    figures: tables.Figures = {"x": (1.0, "/s"), "etcd": (2000.0, "/s"), "ss-govern": (ours, "/s")}
+    figures: tables.Figures = {"x": (1.0, "/s"), "etcd": (2000.0, unit), "ss-govern": (ours, unit)}
     run = tables.StoredRun(
         version="1", commit="abc", date="d", machine="m", versions=[], steps={"s": {}}
     )
