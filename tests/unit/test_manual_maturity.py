@@ -1,0 +1,40 @@
+"""The manual calls a feature stable only with a test that exists."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from support.maturity import DOCS, LINK, maturity_tables, pages_of
+
+
+@pytest.mark.parametrize("language", ["en", "zh"])
+def test_each_stable_row_names_tests_that_exist(language: str) -> None:
+    """A test cannot be renamed or deleted while the page names it as evidence."""
+    rows = maturity_tables(language).stable
+    assert rows
+    for feature, _, tests in rows:
+        assert LINK.search(tests), f"{feature} names no test"
+        for name, path in LINK.findall(tests):
+            source = (DOCS / language / "reference" / path).read_text("utf-8")
+            assert name in re.findall(r"^def (test_\w+)\(", source, re.M), path
+
+
+@pytest.mark.parametrize("language", ["en", "zh"])
+def test_each_preview_has_a_page_and_a_reason(language: str) -> None:
+    """A page that is a preview as a whole belongs to no stable row."""
+    tables = maturity_tables(language)
+    for feature, missing in tables.previews + tables.previews_on_shared_pages:
+        assert LINK.search(feature), feature
+        assert missing.strip(), feature
+    assert not pages_of(tables.previews, language) & pages_of(tables.stable, language)
+
+
+def test_both_languages_give_the_same_maturities() -> None:
+    """Each row links to the same pages and test files as its translation."""
+
+    def links(row: list[str]) -> list[str]:
+        return sorted(path for _, path in LINK.findall("".join(row)))
+
+    for english, chinese in zip(maturity_tables("en"), maturity_tables("zh"), strict=True):
+        assert [*map(links, english)] == [*map(links, chinese)]
