@@ -15,6 +15,7 @@ from typing import Any
 
 import httpx
 import pytest
+import yaml
 from control_plane import BIN, CHART, IMAGE, WAIT_S, ZONES, ControlPlane, control_plane, render
 from support.forked import run_forked
 from support.hosts import Hosts
@@ -222,6 +223,32 @@ def test_each_process_of_a_collector_has_its_port() -> None:
     assert "{name: http-process-2, containerPort: 4320}" in rendered
     assert "{name: http-process-2, port: 4320, targetPort: http-process-2}" in rendered
     assert "http-process" not in render("external.domain=sg.example").stdout
+
+
+@pytest.mark.parametrize(
+    ("value", "written"),
+    [
+        ("pa$$word$$$", "pa$$$$word$$$$$$"),
+        ("{a$$,b$c}", "a$$$$,b$c"),
+        ("$(POD_NAME)/$$(POD_NAME)", "$(POD_NAME)/$$(POD_NAME)"),
+    ],
+)
+def test_a_setting_keeps_its_dollar_signs(value: str, written: str) -> None:
+    """Kubernetes halves each `$$`, so the chart doubles it, except in a reference to a variable."""
+    rendered = render(f"settings.backup.dir={value}", f"collector.settings.dir={value}").stdout
+    assert rendered.count(f'value: "{written}"') == 2
+
+
+@pytest.mark.parametrize("name", ["no", "on"])
+def test_a_name_that_yaml_reads_as_a_boolean_stays_text(name: str) -> None:
+    """Such a release has the same objects as any other."""
+
+    def objects(release: str) -> str:
+        done = render(*EVERYTHING, "zoneLookup=true", f"fullnameOverride={release}")
+        assert done.returncode == 0, done.stderr
+        return json.dumps(list(yaml.safe_load_all(done.stdout)))
+
+    assert objects(name) == objects("ordinary").replace("ordinary", name)
 
 
 def test_seata_registers_no_external_name() -> None:

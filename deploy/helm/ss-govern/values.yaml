@@ -58,6 +58,7 @@ protocols:
   sentinel: 0 # 8858; also set settings.sentinel.allowed_networks
 
 # Keys of the nodes' configuration by section, such as {session: {ttl_ms: 10000}}.
+# In a value, $(NAME) stands for the pod's variable NAME, if it has one. Write $$(NAME) for that text.
 settings: {}
 
 service:

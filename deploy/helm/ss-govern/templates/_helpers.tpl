@@ -50,7 +50,7 @@ topologySpreadConstraints:
     topologyKey: {{ . }}
     whenUnsatisfiable: ScheduleAnyway
     labelSelector:
-      matchLabels: {app.kubernetes.io/name: {{ $ }}}
+      matchLabels: {app.kubernetes.io/name: {{ toYaml $ }}}
   {{- end }}
 {{- end }}
 
@@ -98,11 +98,10 @@ env:
 {{- range $key, $value := $keys }}
 {{- if not (kindIs "invalid" $value) }}
 - name: {{ printf "SS_GOVERN_%s_%s" $section $key | upper | replace "-" "_" }}
-  {{- if kindIs "slice" $value }}
-  value: {{ join "," $value | quote }}
-  {{- else }}
-  value: {{ kindIs "string" $value | ternary $value (toJson $value) | quote }}
-  {{- end }}
+  {{- $text := kindIs "string" $value | ternary $value (toJson $value) }}
+  {{- if kindIs "slice" $value }}{{ $text = join "," $value }}{{ end }}
+  {{- /* Kubernetes reads $$ as $. A reference $(NAME) and its escape $$(NAME) keep their meaning. */}}
+  value: {{ regexReplaceAll `(\$+\([^)]*\))|(\$\$+)` $text "${1}${2}${2}" | quote }}
 {{- end }}
 {{- end }}
 {{- end }}

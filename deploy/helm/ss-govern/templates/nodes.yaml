@@ -9,15 +9,15 @@
 apiVersion: v1
 kind: Service
 metadata:
-  name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  name: {{ toYaml $name }}
+  labels: {app.kubernetes.io/name: {{ toYaml $name }}}
   {{- with .Values.service.annotations }}
   annotations: {{ toJson . }}
   {{- end }}
 spec:
   # The seed address for clients, which discover the other nodes from any one.
   type: {{ .Values.service.type }}
-  selector: {app.kubernetes.io/name: {{ $name }}}
+  selector: {app.kubernetes.io/name: {{ toYaml $name }}}
   ports:
     {{- $fixed := include "ss-govern.nodePorts" . | fromJson }}
     {{- range $port, $it := $ports }}
@@ -28,23 +28,23 @@ apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-nodes
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  labels: {app.kubernetes.io/name: {{ toYaml $name }}}
 spec:
   # Gives each pod a stable DNS name. Nodes must find each other before they are ready.
   clusterIP: None
   publishNotReadyAddresses: true
-  selector: {app.kubernetes.io/name: {{ $name }}}
+  selector: {app.kubernetes.io/name: {{ toYaml $name }}}
   ports:
     - {name: native, port: 7420, targetPort: native}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
-  name: {{ $name }}
+  name: {{ toYaml $name }}
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: {app.kubernetes.io/name: {{ $name }}}
+    matchLabels: {app.kubernetes.io/name: {{ toYaml $name }}}
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -58,8 +58,8 @@ data:
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
-  name: {{ $name }}
-  labels: {app.kubernetes.io/name: {{ $name }}}
+  name: {{ toYaml $name }}
+  labels: {app.kubernetes.io/name: {{ toYaml $name }}}
 spec:
   serviceName: {{ $name }}-nodes
   {{- if .Values.replicas }}
@@ -72,7 +72,7 @@ spec:
   # Time for copies to be in sync again, before the next pod is replaced.
   minReadySeconds: 30
   selector:
-    matchLabels: {app.kubernetes.io/name: {{ $name }}}
+    matchLabels: {app.kubernetes.io/name: {{ toYaml $name }}}
   template:
     metadata: {{- include "ss-govern.podMetadata" (list . $name .Values $checksums) | nindent 6 }}
     spec:
@@ -80,7 +80,7 @@ spec:
       terminationGracePeriodSeconds: 60
       automountServiceAccountToken: {{ .Values.zoneLookup }}
       {{- if .Values.zoneLookup }}
-      serviceAccountName: {{ $name }}
+      serviceAccountName: {{ toYaml $name }}
       {{- end }}
       {{- $own := deepCopy .Values }}
       {{- $lowest := 1024 }}
@@ -181,7 +181,7 @@ spec:
 apiVersion: v1
 kind: ServiceAccount
 metadata:
-  name: {{ $name }}
+  name: {{ toYaml $name }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
@@ -196,5 +196,5 @@ metadata:
   name: {{ $name }}.{{ .Release.Namespace }}
 roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: {{ $name }}.{{ .Release.Namespace }}}
 subjects:
-  - {kind: ServiceAccount, name: {{ $name }}, namespace: {{ quote .Release.Namespace }}}
+  - {kind: ServiceAccount, name: {{ toYaml $name }}, namespace: {{ quote .Release.Namespace }}}
 {{- end }}
