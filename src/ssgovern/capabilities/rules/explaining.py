@@ -257,8 +257,10 @@ def _call_steps(call: model.CallRule | None) -> Iterator[ExplainedStep]:
     parts = [f"within {_duration(call.timeout_s)}"] if call.timeout_s else []
     if call.attempt_timeout_s:
         parts.append(f"each attempt within {_duration(call.attempt_timeout_s)}")
-    again = f"up to {retry.attempts} attempts on {' '.join(retry.on)} for {' '.join(retry.methods)}"
-    parts.append(again if retry.attempts > 1 else "no retry")
+    # The timeout of the whole call leaves no time for a retry.
+    causes = [each for each in retry.on if each != "timeout" or call.attempt_timeout_s]
+    again = f"up to {retry.attempts} attempts on {' '.join(causes)} for {' '.join(retry.methods)}"
+    parts.append(again if retry.attempts > 1 and causes else "no retry")
     yield ExplainedStep("attempt", ", ".join(parts), rule)
 
 
