@@ -302,3 +302,18 @@ def test_one_option_sets_every_kind_of_cluster_up_for_leaving_nacos(
         nacos = tomllib.loads((folder / "cluster.toml").read_text())["nacos"]
         assert (nacos["accept_plain"], nacos.get("anonymous_roles", "")) == (True, roles)
         assert (roles in founding_access(str(folder / "founding.access")).roles) == is_open
+
+
+def test_a_renewal_for_kubernetes_prints_its_own_steps(tmp_path: Path) -> None:
+    """Applying the new folder, as at the first installation, would erase the receivers."""
+    old, new = tmp_path / "old", tmp_path / "new"
+    assert "helm install" in init(old, "--kubernetes prod")
+    renewal = f"--kubernetes prod --keys-from {old}/operator"
+    said, before = init(new, renewal), contents(old)
+    copy, apply = (line.split() for line in said.splitlines() if line.startswith("  "))
+    subprocess.run(copy, check=True)
+    changed = {path.name for path, content in contents(old).items() if content != before[path]}
+    assert changed == {"node.pem", "node.key"}
+    assert apply == ["kubectl", "apply", "-k", f"{old}/kubernetes"]
+    shutil.rmtree(old / "kubernetes")
+    assert "apply -k INSTALLED_FOLDER" in init(tmp_path / "third", renewal)

@@ -64,6 +64,16 @@ Then install the cluster, from a checkout and with your own image:
   helm install {release} deploy/helm/ss-govern -n {namespace} -f {folder}/values.yaml \\
       --set image.repository=REGISTRY/ss-govern
 """
+_CHART_RENEWAL = """\
+To renew the certificate of a running cluster, copy it into the folder from which you installed the
+cluster, and apply that folder. The pods need no restart:
+  cp {folder}/node.pem {folder}/node.key {installed}
+  kubectl apply -k {installed}
+Do not apply {folder} to a running cluster, because it lacks your receivers and later changes.
+
+Only if the cluster is lost, install it from {folder} and restore its backup, as
+docs/en/operate/kubernetes.md describes.
+"""
 _CREDENTIALS = """\
 The console's user is admin, and its password is in {operator}/admin.password.
 Browsers and clients must trust {operator}/ca.pem. Back up {operator}."""
@@ -297,7 +307,12 @@ def init(
     if kubernetes:
         namespace, release = _release(kubernetes)
         folder = shlex.quote(str(out / _KUBERNETES))
-        click.echo(_CHART_STEPS.format(folder=folder, namespace=namespace, release=release))
+        if keys_from:
+            beside = keys_from.parent / _KUBERNETES
+            installed = shlex.quote(str(beside)) if beside.is_dir() else "INSTALLED_FOLDER"
+            click.echo(_CHART_RENEWAL.format(folder=folder, installed=installed))
+        else:
+            click.echo(_CHART_STEPS.format(folder=folder, namespace=namespace, release=release))
     if kubernetes or compose:
         click.echo(_CREDENTIALS.format(operator=out / _OPERATOR))
         return EXIT_OK
