@@ -112,6 +112,7 @@ class Governor:
         """Set the arguments of `ssgovern.connect` for a governor that has no client."""
         assert self._registry is None, "only the default governor makes its own client"
         if options != self._options:
+            _maybe_warn_of_replaced(self._options, options)
             self._options = options
             self.close()
 
@@ -387,6 +388,19 @@ class Governor:
         _inherited.append(self._link)
         self._start_afresh()
         self._link.note_fork()
+
+
+def _maybe_warn_of_replaced(old: Mapping[str, Any], new: Mapping[str, Any]) -> None:
+    """Name the settings that change, but not their values, which may be secret."""
+    # The client's name defaults to the service's, so it differs between any two services.
+    names = sorted({*old, *new} - {"client_name"})
+    if old and (changed := [name for name in names if old.get(name) != new.get(name)]):
+        _logger.warning(
+            "A later govern() changed these settings for all governed calls of this process: %s."
+            " Pass the same settings to each govern(), or give each application its own connection"
+            " with govern(app, registry, ...)",
+            ", ".join(changed),
+        )
 
 
 async def _ready(follower: ServiceFollower) -> None:

@@ -18,6 +18,7 @@ from support.callees import HttpCallee
 from support.waiting import until
 
 import ssgovern
+from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.hooks.deadlines import TaskDeadlines
 from ssgovern.sdk.hooks.facts import LazyFacts, raw_header
 from ssgovern.sdk.hooks.pools import DEFAULT_POLICY, InstancePools
@@ -128,3 +129,15 @@ def test_a_new_list_does_not_wait_for_the_pools_under_the_lock() -> None:
         await until(lambda: closed == ["a"])
 
     asyncio.run(program())
+
+
+def test_a_later_govern_warns_of_the_settings_it_replaces(caplog: pytest.LogCaptureFixture) -> None:
+    """Changed, added and omitted settings are named without their values; equal ones are not."""
+    governor = Governor()
+    governor.connect_with(client_name="orders", namespace="prod", token="ssg_first")
+    governor.connect_with(client_name="stock", namespace="prod", token="ssg_first")
+    assert not caplog.messages
+    governor.connect_with(client_name="admin", timeout=1, token="ssg_second")
+    [warning] = caplog.messages
+    assert "of this process: namespace, timeout, token." in warning
+    assert "ssg_" not in warning
