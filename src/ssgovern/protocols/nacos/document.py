@@ -89,6 +89,11 @@ def our_weight(fields: Fields) -> float:
     return min(round(weight * _WEIGHT_FACTOR, 6), limits.WEIGHT_MAX)
 
 
+def is_weight_capped(fields: Fields) -> bool:
+    """Whether a request's weight is beyond our scale."""
+    return fields.number("weight", 1.0) * _WEIGHT_FACTOR > limits.WEIGHT_MAX
+
+
 def is_enabled_in(fields: Fields) -> bool:
     """Whether a request enables its instance. Clients spell the parameter in two ways."""
     return fields.flag("enabled" if fields.has("enabled") else "enable", default=True)

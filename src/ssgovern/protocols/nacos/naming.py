@@ -24,6 +24,7 @@ from ssgovern.protocols.nacos import limits as nacos_limits
 from ssgovern.protocols.nacos.dubbo_groups import DubboGroups
 from ssgovern.protocols.nacos.fields import Fields
 from ssgovern.protocols.nacos.names import SpelledKey, our_group
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX
@@ -131,6 +132,16 @@ class Naming:
         self._context = context
         self._writer = context.instance_writer
         self.dubbo = DubboGroups(context.service_cache)
+        self._warnings = HourlyWarnings(_logger)
+
+    def maybe_warn_of_weight(self, key: ServiceKey, fields: Fields) -> None:
+        """Warn if the weight of an accepted registration or update was capped."""
+        if document.is_weight_capped(fields):
+            self._warnings.warn(
+                "%s was given a Nacos weight above 100. It counts as 100 in updates, and for the"
+                " clients of other protocols. Scale this service's weights down to at most 100",
+                str(key),
+            )
 
     # --- reading ---------------------------------------------------------------------------
 
@@ -200,9 +211,9 @@ class Naming:
                 # status DOWN. Undo that: heartbeats decide whether an ephemeral instance is
                 # healthy, but they never change its status, so it would stay DOWN.
                 instance.status = model_pb2.STATUS_UP
-        elif await self._maybe_register_probed(caller, key, instance):
-            return
-        await self._writer.register(caller, key, instance, lifetime)
+        if is_ephemeral or not await self._maybe_register_probed(caller, key, instance):
+            await self._writer.register(caller, key, instance, lifetime)
+        self.maybe_warn_of_weight(key, fields)
 
     async def _maybe_register_probed(
         self, caller: Caller, key: ServiceKey, instance: model_pb2.Instance

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import httpx
+import pytest
 from support.foreign import ADMIN, GUARDED, Served
 from support.nacos_clients import hosts, parsed, until_ports, with_nacos
 
@@ -75,6 +76,24 @@ def test_a_registration_reads_back_as_written(tmp_path: Path) -> None:
         assert (await http.delete("/nacos/v2/ns/instance", params=ORDERS)).json()["data"] == "ok"
         assert (await http.get("/nacos/v2/ns/instance", params=ORDERS)).json()["code"] == 21003
         assert (await http.post("/nacos/v2/ns/instance")).json()["code"] == 10000
+
+    with_nacos(tmp_path, body)
+
+
+@pytest.mark.parametrize("method", ["POST", "PUT"])
+def test_a_capped_weight_is_logged_once(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, method: str
+) -> None:
+    """A registration or update above 100 succeeds with a warning that names the service."""
+
+    async def body(served: Served) -> None:
+        http = served.http["nacos"]
+        assert (await http.post(INSTANCE, params=ORDERS | {"weight": "100"})).text == "ok"
+        assert "Nacos weight" not in caplog.text
+        for weight in ("101", "500"):
+            sent = ORDERS | {"weight": weight}
+            assert (await http.request(method, INSTANCE, params=sent)).text == "ok"
+        assert caplog.text.count("orders was given a Nacos weight above 100") == 1
 
     with_nacos(tmp_path, body)
 

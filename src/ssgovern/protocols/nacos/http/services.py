@@ -79,7 +79,9 @@ async def beat(call: NacosCall) -> Response:
 async def update(call: NacosCall) -> Response:
     """Enable or disable an instance, or change its weight or metadata."""
     address, change_of = document.address_in(call.fields), partial(requested_change, call.fields)
-    await call.parts.naming.change(call.caller, call.service().key, address, change_of)
+    key = call.service().key
+    await call.parts.naming.change(call.caller, key, address, change_of)
+    call.parts.naming.maybe_warn_of_weight(key, call.fields)
     return call.ok()
 
 
