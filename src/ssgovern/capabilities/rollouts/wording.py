@@ -694,8 +694,12 @@ def counts(
     language: Language = "en",
     *,
     is_shared: bool = False,
+    sign: str = "",
 ) -> str:
-    """Give the counts of both versions, or of the whole service now and before, in one line."""
+    """Give the counts of both versions, or of the whole service now and before, in one line.
+
+    The count behind the deciding `sign` comes first.
+    """
     names = new_name(rollout, language), old_side(rollout, old, language)
     if is_shared:
         names = Text("The service", "整个服务").of(language), Text("before", "此前").of(language)
@@ -708,7 +712,11 @@ def counts(
         found = [failed.of(language)] if e.calls else [Text("no calls", "没有调用").of(language)]
         found += [Text(f"{e.slow} slow", f"{e.slow} 次过慢").of(language)] if e.slow else []
         found += [f"p95 {e.p95_ms:g} ms"] if e.p95_ms else []
-        return comma.join([*found, *sign_counts(e, language)])
+        found += sign_counts(e, language)
+        if sign in _SIGN_COUNTS and e.signs.get(sign):
+            deciding = _SIGN_COUNTS[sign].of(language).format(e.signs[sign])
+            found = [deciding, *(each for each in found if each != deciding)]
+        return comma.join(found)
 
     sides = zip(names, (new, old), strict=True)
     return semicolon.join(f"{name}{colon}{figures(each)}" for name, each in sides)
@@ -755,15 +763,17 @@ def grounds(rollout: Rollout, happened: RolloutEvent, language: Language = "en")
 
 def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: Language) -> str:
     parts = [COLON.of(language).join(filter(None, (what, _cause(rollout, happened, language))))]
-    new, old = happened.new, happened.old
+    new, old, sign = happened.new, happened.old, happened.sign
     if (caller := happened.caller) and caller.calls:
         route = caller.route and _CALLER_ROUTE.of(language).format(caller.route)
         parts.append(_CALLER_FIGURES.of(language).format(caller) + route)
     elif happened.new_on_route and happened.old_on_route:
-        on_route = counts(rollout, happened.new_on_route, happened.old_on_route, language)
+        on_route = counts(
+            rollout, happened.new_on_route, happened.old_on_route, language, sign=sign
+        )
         parts.append(Text("On that route, {}", "该路由上，{}").of(language).format(on_route))
     elif new and old and (new.calls or new.signs.get("error-logs")):
-        parts.append(counts(rollout, new, old, language, is_shared=happened.is_shared))
+        parts.append(counts(rollout, new, old, language, is_shared=happened.is_shared, sign=sign))
     return Text(". ", "。").of(language).join(filter(None, parts))
 
 

@@ -116,6 +116,16 @@ def test_a_rare_route_decides_and_is_named(how: str) -> None:
     assert "GET /export" in [row[0] for row in verdicts.route_rows(run.rollout)]
 
 
+@pytest.mark.parametrize("routes", [["GET /export"], list(RATES)])
+def test_the_figures_of_a_rollback_begin_with_its_sign(routes: list[str]) -> None:
+    """A rollback for 4xx does not begin with "0 of 3 calls failed"."""
+    run = Release(watch_s=600)
+    assert run.serve(3_000, dict.fromkeys(routes, "4xx")) == ("reverting", 0)
+    first, _, rest = wording.outcome(run.rollout).rpartition("v2: ")[2].partition(", ")
+    assert first.endswith(" answered with 4xx")
+    assert first not in rest
+
+
 def test_with_all_traffic_at_once_routes_are_compared_with_the_time_before() -> None:
     run = Release(steps=[100], watch_s=600)
     run.rollout.state = "proposed"
