@@ -267,6 +267,17 @@ def test_tabs_of_a_service_keep_a_picked_time(page: Page) -> None:
     expect(page.locator("#tm-window")).to_contain_text("03:00:00 – 2024-05-06 03:07:00")
 
 
+def test_a_failing_route_leads_to_its_failed_traces(page: Page) -> None:
+    """The route's row offers them beside its slow traces."""
+    page.goto("/telemetry/services/default/stock")
+    row = page.locator("#tm-routes tbody tr").first
+    route = row.locator(".name").inner_text()
+    row.get_by_role("link", name="Failed traces").click()
+    page.wait_for_url(re.compile("failed=1"))
+    assert httpx.URL(page.url).params["route"] == route
+    expect(page.get_by_role("link", name=route).first).to_be_visible()
+
+
 def test_a_chart_is_dragged_and_a_spike_leads_to_traces(page: Page) -> None:
     """A drag shows that part of the range; a click on the errors opens that moment's failures."""
     page.goto("/telemetry/services/default/stock")
