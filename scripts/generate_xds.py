@@ -34,6 +34,7 @@ ROOTS = (
     "envoy.extensions.network.dns_resolver.getaddrinfo.v3.getaddrinfo_dns_resolver",
     "envoy.extensions.request_id.uuid.v3.uuid",
     "envoy.extensions.upstreams.http.v3.http_protocol_options",
+    "envoy.type.matcher.v3.http_inputs",
     # Every route has this one, and Envoy parses a TypedStruct by way of JSON text.
     "envoy.extensions.retry.host.previous_hosts.v3.previous_hosts",
     # gRPC reads these.

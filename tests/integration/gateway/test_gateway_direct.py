@@ -100,6 +100,4 @@ def test_many_entries_and_hosts_do_not_multiply_the_routes(gateway: Gateway) -> 
     rules = "".join(f"- {{match: {{path: /{n}/*}}, forward: orders}}\n" for n in range(100))
     other = "{kind: entry, service: gateway, part: a, hosts: [a.test], rules: [{forward: orders}]}"
     [table] = gateway.compile(f"{HEAD}{rules}---\n{other}")[0]["routes"]
-    routes = [each for host in table["virtual_hosts"] for each in host["routes"]]
-    count = sum(".vcluster." in each.get("stat_prefix", "") for each in routes)
-    assert 0 < count <= direct.ROUTES_MAX
+    assert 0 < json.dumps(table).count(".vcluster.") <= direct.ROUTES_MAX

@@ -13,6 +13,7 @@ from support.compiled_rules import GATEWAY, SIDECAR, rules_of
 from ssgovern.gateway.compiling.clusters import Selector, ServiceClusters
 from ssgovern.gateway.compiling.compiler import RuleCompiler
 from ssgovern.gateway.compiling.conditions import ROUTES_MAX, route_matches
+from ssgovern.gateway.entries.route_index import LIST_ROUTES_MAX, IndexedRoute, routing_fields
 from ssgovern.gateway.xds.encoding import TableEncoder, encode_message, message_class
 from ssgovern.gateway.xds.resources import ResourceKind
 from ssgovern.model import Instance
@@ -111,11 +112,15 @@ def test_each_version_of_a_table_is_encoded_as_if_it_were_the_first() -> None:
     """Reused hosts and routes never hide a change, a removal or a new order."""
     rng, encoder = Random(0), TableEncoder()
     decoded = message_class(ResourceKind.ROUTES).FromString
-    routes = [{"match": {"prefix": f"/{n}"}, "route": {"cluster": str(n)}} for n in range(2)]
+    routes = [
+        IndexedRoute({"match": {"path": path}, "route": {"cluster": path}}, (path,))
+        for path in ("/a", "/b")
+    ]
     for _ in range(300):
         hosts = [
-            {"name": name, "domains": [rng.choice("xy")], "routes": rng.choices(routes, k=count)}
-            for name, count in zip(rng.sample("abc", 2), rng.choices(range(3), k=2), strict=True)
+            {"name": name, "domains": [rng.choice("xy")]}
+            | routing_fields(rng.choices(routes, k=rng.choice((0, 1, 2, LIST_ROUTES_MAX + 1))))
+            for name in rng.sample("abc", 2)
         ]
         table = {"name": "table", "virtual_hosts": hosts, "vhost_header": rng.choice("xy")}
         assert decoded(encoder.encode(table)) == decoded(encode_message(ResourceKind.ROUTES, table))

@@ -18,7 +18,7 @@ from ssgovern.sdk.rules.language import entries as meaning
 from ssgovern.sdk.rules.language.model import EntryRule
 
 ROUTES_MAX = 128
-"""In one table. Envoy tries routes one by one, so more would slow down all later entries."""
+"""In one table. Envoy reads the whole table after each change, so more would delay every rule."""
 _PLAIN_FIELDS = {
     *("name", "note", "on", "until_s", "order", "match", "document", "position", "hosts"),
     *("forward", "strip", "response_headers", "cors", "compress", "sticky"),

@@ -46,8 +46,16 @@ from ssgovern.gateway.entries.listeners import (
     GatewayOptions,
     listeners_of,
 )
+from ssgovern.gateway.entries.route_index import IndexedRoute, routing_fields
 from ssgovern.sdk.rules.language import entries as meaning
-from ssgovern.sdk.rules.language.model import ALWAYS, EntryRule, Match, RuleSet, matches_of
+from ssgovern.sdk.rules.language.model import (
+    ALWAYS,
+    EntryRule,
+    Match,
+    Patterns,
+    RuleSet,
+    matches_of,
+)
 
 __all__ = ["GatewayOptions", "GatewayResources", "compile_gateway", "services_named"]
 
@@ -70,6 +78,8 @@ class _EntryRoutes(NamedTuple):
     routes: list[Resource]
     lookalikes: list[Resource]
     """Routes that keep other spellings of a barrier's paths from later entries."""
+    paths: Patterns
+    """The patterns from which all these routes are made."""
 
 
 class _Way(NamedTuple):
@@ -176,24 +186,25 @@ def _add_direct_routes(
 def _host(
     host: str, entries: Sequence[EntryRule], rules: RuleSet, compiled: Mapping[int, _EntryRoutes]
 ) -> Resource:
-    routes: list[Resource] = []
+    first: list[Resource] = []
     if host.startswith("*") and any(each.hosts for each in rules.entries):
         # Such a host fits no entry's name, but a server may read one of these names in it.
         plain = {"safe_regex": {"regex": meaning.PLAIN_HOST}}
         odd = {"name": ":authority", "string_match": plain, "invert_match": True}
-        routes.append(_refusal({"prefix": "", "headers": [odd]}, 400, "The host is ambiguous."))
-    routes += _ambiguous_routes(entries, compiled)
+        first.append(_refusal({"prefix": "", "headers": [odd]}, 400, "The host is ambiguous."))
+    routes = [IndexedRoute(each) for each in (*first, *_ambiguous_routes(entries, compiled))]
     # Lookalikes wait for an entry with another guard, so that most requests meet none of them.
-    waiting: list[Resource] = []
+    waiting: list[IndexedRoute] = []
     before = None
     for entry in entries:
         if (guard := (meaning.guard_of(entry), entry.answer)) != before:
             routes += waiting
             waiting, before = [], guard
-        routes += compiled[id(entry)].routes
-        waiting += compiled[id(entry)].lookalikes
+        own = compiled[id(entry)]
+        routes += (IndexedRoute(each, own.paths) for each in own.routes)
+        waiting += (IndexedRoute(each, own.paths, is_lookalike=True) for each in own.lookalikes)
     # The name is part of those of its routes' statistics, and no service's host has a dot.
-    return {"name": f"entries.{digest(host)}", "domains": [host], "routes": routes}
+    return {"name": f"entries.{digest(host)}", "domains": [host], **routing_fields(routes)}
 
 
 def _ambiguous_routes(
@@ -222,12 +233,12 @@ def _compile_entry(
     credentials: Credentials,
 ) -> tuple[_EntryRoutes, str]:
     """Return an entry's routes, and why they answer 503, if they do."""
-    problem = entry.fault
+    problem, match = entry.fault, entry.match
     try:
-        matches, similar = _matches_of(entry, entry.match)
+        matches, similar = _matches_of(entry, match)
     except ValueError as error:
         problem = f"{error}, and so do all later entries for the requests that it may match"
-        matches, similar = _matches_of(entry, _testable_part(entry))
+        matches, similar = _matches_of(entry, match := _testable_part(entry))
     lookalikes = [_refusal(each, 400, _AMBIGUOUS) for each in similar]
     if not problem:
         try:
@@ -237,8 +248,9 @@ def _compile_entry(
             problem = str(error)
         else:
             routes = list(_routes(entry, matches, options, settings, ways))
-            return _EntryRoutes(routes, lookalikes), problem
-    return _EntryRoutes([_refusal(each, 503, _CLOSED) for each in matches], lookalikes), problem
+            return _EntryRoutes(routes, lookalikes, match.path), problem
+    closed = [_refusal(each, 503, _CLOSED) for each in matches]
+    return _EntryRoutes(closed, lookalikes, match.path), problem
 
 
 def _matches_of(entry: EntryRule, match: Match) -> tuple[list[Resource], list[Resource]]:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import gzip
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import cache
 from importlib.resources import files
 from typing import Any, NamedTuple
@@ -19,6 +19,7 @@ from ssgovern.gateway.xds.resources import Json, ResourceKind
 
 TYPE_PREFIX = "type.googleapis.com/"
 _HOST = "envoy.config.route.v3.VirtualHost"
+_ROUTE, _ROUTE_LIST = "envoy.config.route.v3.Route", "envoy.config.route.v3.RouteList"
 
 
 @cache
@@ -48,7 +49,7 @@ class _EncodedHost(NamedTuple):
     fields: Json
     value: bytes
     routes: Mapping[str, bytes]
-    """Each route as a host that has nothing else, by the route's JSON."""
+    """Each encoded route, by its JSON."""
 
 
 class TableEncoder:
@@ -73,12 +74,30 @@ class TableEncoder:
             return before
         table = message_class(ResourceKind.ROUTES)()
         message, routes = table.virtual_hosts.add(), {}
-        message.MergeFromString(encode_message(_HOST, {**host, "routes": []}))
-        for route in host.get("routes", ()):
-            if (text := json.dumps(route)) not in known:
-                known[text] = encode_message(_HOST, {"routes": [route]})
-            routes[text] = known[text]
-            message.MergeFromString(routes[text])
+
+        def add_routes(listed: Any, wanted: Iterable[Json]) -> None:
+            for route in wanted:
+                if (text := json.dumps(route)) not in known:
+                    known[text] = encode_message(_ROUTE, route)
+                routes[text] = known[text]
+                listed.routes.add().MergeFromString(routes[text])
+
+        def set_action(on_match: Any, wanted: Json) -> None:
+            listed = message_class(_ROUTE_LIST)()
+            add_routes(listed, wanted["action"]["typed_config"]["routes"])
+            on_match.action.name = wanted["action"]["name"]
+            on_match.action.typed_config.Pack(listed, deterministic=True)
+
+        # A host has either routes, or the matcher that `route_index` makes of them.
+        rest = {**host, "routes": []}
+        if matcher := host.get("matcher"):
+            tree = matcher["matcher_tree"]
+            rest["matcher"] = {"matcher_tree": {"input": tree["input"]}}
+            set_action(message.matcher.on_no_match, matcher["on_no_match"])
+            for prefix, each in tree["prefix_match_map"]["map"].items():
+                set_action(message.matcher.matcher_tree.prefix_match_map.map[prefix], each)
+        message.MergeFromString(encode_message(_HOST, rest))
+        add_routes(message, host.get("routes", ()))
         return _EncodedHost(host, table.SerializeToString(deterministic=True), routes)
 
 
