@@ -96,25 +96,18 @@ class Tickets:
         """Like `user_of`, with what the ticket says about the password."""
         if len(ticket) > limits.FOREIGN_TICKET_CHARS_MAX or not ticket.isascii():
             raise UnauthenticatedError(_INVALID)
-        claim, _, signatures = ticket.rpartition(".")
-        name, _, until_ms = claim.removeprefix(TICKET_PREFIX).partition(".")
         try:
-            user, _, strength = urlsafe_b64decode(f"{name}==").decode().partition(" ")
-            left_ms = int(until_ms) - self._wall_ms()
+            holder, until_ms = _claimed(ticket)
         except ValueError:
             raise UnauthenticatedError(_INVALID) from None
-        hashed = self.hash_of(user)
-        is_signed = any(
-            hmac.compare_digest(expected, shown)
-            for expected in (_signature(key, hashed, claim) for key in self._accepted())
-            for shown in signatures.split("_")
-        )
+        hashed, left_ms = self.hash_of(holder.user), until_ms - self._wall_ms()
+        is_signed = _is_signed(ticket, hashed, *self._accepted())
         # An unknown user, or one without a password, has an empty hash and never logged in.
         # Nor did a person who signs on, whose hash is no secret and so must not sign anything.
         has_password = hashed and not hashed.startswith(SIGNED_ON)
         if not (is_signed and has_password and 0 < left_ms <= LIFE_MS_MAX):
             raise self._access.refusal(_INVALID)
-        return TicketHolder(user, _IS_WEAK.get(strength))
+        return holder
 
     def seal(self, token: str, ttl_ms: int) -> str:
         """Return a ticket that stands for a token, or the token itself if it cannot be sealed."""
@@ -145,7 +138,24 @@ def _masked(secret: str, hashed: bytes, claim: str) -> str:
 
 
 @lru_cache(maxsize=8192)
+def _claimed(ticket: str) -> tuple[TicketHolder, int]:
+    """Return a ticket's user and its end, both unverified. Raises ValueError."""
+    name, _, until_ms = ticket.rpartition(".")[0].removeprefix(TICKET_PREFIX).partition(".")
+    user, _, strength = urlsafe_b64decode(f"{name}==").decode().partition(" ")
+    return TicketHolder(user, _IS_WEAK.get(strength)), int(until_ms)
+
+
+@lru_cache(maxsize=8192)
+def _is_signed(ticket: str, hashed: str, *keys: bytes) -> bool:
+    """Verify a ticket. This is cached because a client sends its ticket with every request."""
+    claim, _, signatures = ticket.rpartition(".")
+    return any(
+        hmac.compare_digest(expected, shown)
+        for expected in (_signature(key, hashed, claim) for key in keys)
+        for shown in signatures.split("_")
+    )
+
+
 def _signature(key: bytes, hashed: str, claim: str) -> str:
-    """Sign a claim. It is cached because a client sends its ticket with every request."""
     of_user = hashed.encode() if key == NO_KEY else hmac.digest(key, hashed.encode(), "sha256")
     return hmac.digest(of_user, claim.encode(), "sha256").hex()
