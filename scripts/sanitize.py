@@ -25,6 +25,7 @@ SANITIZE = ("-O1", "-g", "-Werror", "-fsanitize=address,undefined", "-fno-saniti
 def seeds() -> bytes:
     """Return valid and nearly valid inputs for each parser, as `fuzz_parse.c` reads them."""
     sys.path.insert(0, str(TESTS))
+    from random_calls import RandomClient, envelope, health_check
     from random_requests import field, frame, instance, otlp_span
 
     from ssgovern.model import ServiceKey
@@ -45,6 +46,7 @@ def seeds() -> bytes:
         encoded = instance(rng)
         record = registered_record(1_700_000_000_000, key, encoded, bytes(16), 2)
         found += (frame(rng), request(encoded), record, otlp_span(rng))
+        found += (RandomClient(rng).frames(), envelope(rng), health_check(rng))
     return b"".join(len(each).to_bytes(2) + each for each in found if len(each) <= 4096)
 
 
@@ -85,6 +87,7 @@ def test_module(binary: Path) -> int:
     histories = f"{TESTS}/test_twins_in_histories.py::test_twins_change_nothing_that_can_be_seen"
     # With a captured file descriptor, a sanitizer's report would be lost with the process.
     others = [f"{TESTS}/test_{name}.py" for name in ("twin_codecs", "socket_twins")]
+    others.append(f"{TESTS}/test_grpc_twins.py::test_connections_and_envelopes_agree")
     return pytest.main(["-q", "--capture=sys", histories, *others])
 
 

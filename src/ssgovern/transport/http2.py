@@ -19,6 +19,7 @@ from enum import IntEnum
 from urllib.parse import quote
 
 from ssgovern import limits
+from ssgovern.compiled import twin
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.transport.hpack import HeaderDecoder, literal
 
@@ -40,6 +41,7 @@ _WINDOW_MAX = (1 << 31) - 1
 _OUR_WINDOW = 1 << 20
 _REASON_CHARS_MAX = 500
 _FIXED_SIZES = {_RESET: 4, _PING: 8, WINDOW: 4}
+_CONTENT_TYPE, _PATH, _USER_AGENT = b"content-type", b":path", b"user-agent"
 
 # The encoded headers that start a response. The first byte tells the client that our table for
 # header compression (HPACK) has size 0. We do not use that table, and size 0 satisfies any limit
@@ -120,6 +122,12 @@ class Http2Server:
     `message_bytes_max`, or a `refusal` with which every call ends at once.
     """
 
+    __slots__ = (
+        *("_block", "_blocked", "_calls", "_decoder", "_initial_window", "_input", "_is_leaving"),
+        *("_last_id", "_message_bytes_max", "_on_call", "_output", "_refusal", "_unreturned"),
+        *("_window", "buffered_bytes", "has_other_requests", "has_preface", "user_agent"),
+    )
+
     def __init__(
         self,
         on_call: Callable[[GrpcCall, Mapping[bytes, bytes]], None] | None = None,
@@ -163,6 +171,7 @@ class Http2Server:
 
     # --- receiving -------------------------------------------------------------------------
 
+    @twin(GrpcCall, HeaderDecoder, CONTENT_TYPE=_CONTENT_TYPE, PATH=_PATH, USER_AGENT=_USER_AGENT)
     def receive(self, received: bytes) -> list[CallInput]:
         """Consume bytes. Raises RemoteProtocolError, after which the connection is unusable."""
         pending, at = self._input + received, 0
@@ -185,8 +194,7 @@ class Http2Server:
         self._input = pending[at:]
         # Send the output that waited for flow control. Do this once per read, not after each frame,
         # so that a flood of tiny window updates stays cheap.
-        for call in tuple(self._blocked):
-            self._drain(call)
+        self._drain_blocked()
         return inputs
 
     def _on_frame(
@@ -228,15 +236,15 @@ class Http2Server:
             if self._is_leaving or len(self._calls) >= limits.GRPC_CALLS_MAX:
                 self._output.append(frame(_RESET, 0, stream, _REFUSED_STREAM.to_bytes(4)))
                 return
-            if not headers.get(b"content-type", b"").startswith(b"application/grpc"):
+            if not headers.get(_CONTENT_TYPE, b"").startswith(b"application/grpc"):
                 # A gRPC error has the status 200, which any other client takes for success.
                 self._output.append(frame(HEADERS, END_HEADERS | END_STREAM, stream, _NOT_GRPC))
                 if not flags & END_STREAM:
                     self._output.append(frame(_RESET, 0, stream, bytes(4)))
                 self.has_other_requests = True
                 return
-            self._calls[stream] = GrpcCall(stream, headers.get(b":path", b""))
-            self.user_agent = headers.get(b"user-agent", b"")
+            self._calls[stream] = GrpcCall(stream, headers.get(_PATH, b""))
+            self.user_agent = headers.get(_USER_AGENT, b"")
             if self._refusal:
                 self.end(self._calls[stream], CallStatus.UNIMPLEMENTED, self._refusal)
             elif self._on_call is not None:
@@ -325,6 +333,7 @@ class Http2Server:
 
     # --- sending ---------------------------------------------------------------------------
 
+    @twin(GrpcCall, RESPONSE_HEADERS=_RESPONSE_HEADERS)
     def send(self, call: GrpcCall, message: bytes) -> None:
         """Send a `framed` message, unless the call is over."""
         if call.is_reset or call.status is not None:
@@ -343,6 +352,7 @@ class Http2Server:
         self.buffered_bytes += size
         self._drain(call)
 
+    @twin(GrpcCall, TRAILERS=_TRAILERS)
     def end(self, call: GrpcCall, status: CallStatus, reason: str = "") -> None:
         """End a call once its queued messages are sent. Only the first status counts."""
         if call.status is None:
@@ -355,6 +365,10 @@ class Http2Server:
             self._is_leaving = True
             head = struct.pack(">II", self._last_id, _PROTOCOL_ERROR if fault else 0)
             self._output.append(frame(_GOAWAY, 0, 0, head + fault.encode()))
+
+    def _drain_blocked(self) -> None:
+        for call in tuple(self._blocked):
+            self._drain(call)
 
     def _drain(self, call: GrpcCall) -> None:
         while call.output:

@@ -14,7 +14,7 @@ typedef struct {
 
 static Input corpus[CORPUS_CAPACITY];
 static size_t corpus_size;
-static uint64_t accepted[4];
+static uint64_t accepted[8];
 
 // --- coverage --------------------------------------------------------------------------------
 
@@ -64,6 +64,33 @@ static void check_registration(const Registration *first, const InstanceLimits *
     free(again);
 }
 
+static void check_grpc(Span input) {
+    Http2Frame frame;
+    NacosEnvelope envelope;
+    for (Span rest = input, part; parse_http2_frame(&rest, &frame);) {
+        check_within(frame.payload, input);
+        accepted[4] += parse_header_block(&frame, &part);
+        check_within(part, frame.payload);
+        accepted[5] += parse_grpc_message(&frame, &part);
+        check_within(part, frame.payload);
+    }
+    if (!parse_envelope(input, &envelope)) return;
+    accepted[6]++;
+    Span id;
+    if (parse_health_check(input, &id)) {
+        accepted[7]++;
+        check_within(id, envelope.body);
+        ASSERT(id.size <= REQUEST_ID_CAPACITY);
+    }
+    check_within(envelope.type, input);
+    check_within(envelope.client_ip, input);
+    check_within(envelope.body, input);
+    for (size_t i = 0; i < envelope.header_count; i++) {
+        check_within(envelope.headers[i].key, input);
+        check_within(envelope.headers[i].value, input);
+    }
+}
+
 static void check_parsers(Span input) {
     // Wider than the parser's own capacities, which must hold for any limits from Python.
     const InstanceLimits limits = {9999, 9999, 128, 128, 9999, 128, 4096, 9999, 10000.0};
@@ -101,6 +128,7 @@ static void run(const Input *input, bool is_seed) {
     is_new = is_seed;
     previous = 0;
     check_parsers((Span){exact, input->size});
+    check_grpc((Span){exact, input->size});
     free(exact);
     if (is_new && corpus_size < CORPUS_CAPACITY) corpus[corpus_size++] = *input;
 }

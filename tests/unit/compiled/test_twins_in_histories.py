@@ -21,6 +21,11 @@ OUTSIDE_NODES = {"group_spans"}
 """Twins that no node runs; see test_twin_codecs.py."""
 OF_SOCKETS = ("Parking._read", "PushService.deliver_all")
 """Twins that `test_socket_twins.py` compares."""
+OF_GRPC = (
+    *("Http2Server.receive", "Http2Server.send", "Http2Server.end"),
+    *("open_envelope", "write_payload", "GrpcRequests.begin"),
+)
+"""Twins that `test_grpc_twins.py` compares."""
 
 
 def assert_same(seed: int, found: Seen, expected: Seen) -> None:
@@ -50,7 +55,7 @@ def test_twins_change_nothing_that_can_be_seen() -> None:
     before = compiled.handled_calls()
     compare(range(FIRST, LAST + 1))
     idle = [name for name, count in compiled.handled_calls().items() if count < before[name] + 20]
-    assert [name for name in idle if name not in (*OUTSIDE_NODES, *OF_SOCKETS)] == []
+    assert [name for name in idle if name not in (*OUTSIDE_NODES, *OF_SOCKETS, *OF_GRPC)] == []
 
 
 @pytest.mark.usefixtures("twins")

@@ -116,14 +116,29 @@ class CachedItems:
         """Return the version that a client uses, with its content; None if there is none."""
         item = await self.open(caller, key)
         version = await self.stored(item, identity) or await _derived_version(item)
-        if version is not None and (version.content is None or version.secret):
+        if version is not None and _is_elsewhere(version):
             items = ItemsFor.client(self._context, caller)
             return version_from_wire(await items.whole(key, version.version, version.revision))
         return version
 
+    def peek(
+        self, caller: Caller, key: ServiceKey, identity: AudienceIdentity
+    ) -> tuple[CachedItem, ConfigVersion] | None:
+        """Return an item and the result of `read`; None unless the cache has that content."""
+        self._context.access.check(caller.principal, READ, *key)
+        item = self._items.get(key)
+        if item is None or self._context.item_cache.followed(key) is None:
+            return None
+        version = item.version_for(identity)
+        return None if version is None or _is_elsewhere(version) else (item, version)
+
     def _drop(self, key: ServiceKey) -> None:
         if (derived := self._items.pop(key).derived) is not None:
             derived.close()
+
+
+def _is_elsewhere(version: ConfigVersion) -> bool:
+    return version.content is None or version.secret
 
 
 async def _derived_version(item: CachedItem) -> ConfigVersion | None:

@@ -266,3 +266,88 @@ bool parse_next_attribute(Span *from, Span *whole, Span *key) {
     }
     return false;
 }
+
+// --- gRPC ------------------------------------------------------------------------------------
+
+bool parse_http2_frame(Span *from, Http2Frame *frame) {
+    uint64_t size;
+    return read_big_endian(from, 3, &size) && size <= HTTP2_FRAME_BYTES_MAX &&
+           read_big_endian(from, 1, &frame->kind) && read_big_endian(from, 1, &frame->flags) &&
+           read_big_endian(from, 4, &frame->stream) && frame->stream <= INT32_MAX &&
+           read_span(from, size, &frame->payload);
+}
+
+bool parse_header_block(const Http2Frame *frame, Span *block) {
+    enum { HAS_PRIORITY = 0x20, PRIORITY_BYTES = 5 };
+    Span priority;
+    *block = frame->payload;
+    return frame->stream % 2 == 1 &&
+           (frame->flags | HAS_PRIORITY) == (HTTP2_END_HEADERS | HAS_PRIORITY) &&
+           read_span(block, frame->flags & HAS_PRIORITY ? PRIORITY_BYTES : 0, &priority);
+}
+
+bool parse_grpc_message(const Http2Frame *frame, Span *message) {
+    uint64_t prefix; // the flag of compression is its first byte, so that flag must be 0
+    *message = frame->payload;
+    return (frame->flags == 0 || frame->flags == HTTP2_END_STREAM) &&
+           read_big_endian(message, GRPC_PREFIX_BYTES, &prefix) && prefix == message->size;
+}
+
+// Leaves `text` as it is if another field is next.
+static bool read_optional_ascii(Span *from, unsigned field, Span *text) {
+    return !read_tag(from, TAG_BYTES(field)) ||
+           (read_sized(from, text) && is_text(*text, is_ascii, SIZE_MAX));
+}
+
+static bool parse_envelope_header(Span *from, NacosEnvelope *envelope) {
+    Span fields;
+    if (envelope->header_count == PAIRS_CAPACITY || !read_sized(from, &fields)) return false;
+    Pair *header = &envelope->headers[envelope->header_count++];
+    *header = (Pair){SPAN_OF(""), SPAN_OF("")};
+    return read_optional_ascii(&fields, PAIR_KEY, &header->key) &&
+           read_optional_ascii(&fields, PAIR_VALUE, &header->value) && fields.size == 0;
+}
+
+bool parse_envelope(Span message, NacosEnvelope *envelope) {
+    Span metadata, body;
+    envelope->type = envelope->client_ip = SPAN_OF("");
+    envelope->header_count = 0;
+    if (!read_bytes_field(&message, ENVELOPE_METADATA, &metadata) ||
+        !read_bytes_field(&message, ENVELOPE_BODY, &body) || message.size > 0 ||
+        !read_bytes_field(&body, BODY_VALUE, &envelope->body) || body.size > 0) {
+        return false;
+    }
+    // Nacos's schema declares the address before the headers, although its number is higher.
+    if (!read_optional_ascii(&metadata, METADATA_TYPE, &envelope->type) ||
+        !read_optional_ascii(&metadata, METADATA_CLIENT_IP, &envelope->client_ip)) {
+        return false;
+    }
+    while (read_tag(&metadata, TAG_BYTES(METADATA_HEADERS))) {
+        if (!parse_envelope_header(&metadata, envelope)) return false;
+    }
+    return read_optional_ascii(&metadata, METADATA_CLIENT_IP, &envelope->client_ip) &&
+           metadata.size == 0;
+}
+
+// Consumes a text if it is next, and otherwise leaves the span as it is.
+static bool read_literal(Span *from, Span literal) {
+    Span rest = *from, found;
+    if (!read_span(&rest, literal.size, &found) || !span_equals(found, literal)) return false;
+    *from = rest;
+    return true;
+}
+
+bool parse_health_check(Span message, Span *request_id) {
+    NacosEnvelope envelope;
+    if (!parse_envelope(message, &envelope) ||
+        !span_equals(envelope.type, SPAN_OF("HealthCheckRequest"))) {
+        return false;
+    }
+    Span json = envelope.body, end = SPAN_OF("\",\"module\":\"internal\"}");
+    *request_id = SPAN_OF("");
+    if (span_equals(json, SPAN_OF("{\"headers\":{},\"module\":\"internal\"}"))) return true;
+    return (read_literal(&json, SPAN_OF("{\"headers\":{},\"requestId\":\"")) ||
+            read_literal(&json, SPAN_OF("{\"requestId\":\""))) &&
+           json.size >= end.size && read_span(&json, json.size - end.size, request_id) &&
+           span_equals(json, end) && is_text(*request_id, is_alphanumeric, REQUEST_ID_CAPACITY);
+}

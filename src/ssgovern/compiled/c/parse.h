@@ -1,4 +1,4 @@
-// Recognizes usual frames, registrations, log records and spans. Knows nothing of Python.
+// Recognizes usual frames, registrations, log records, spans and calls. Knows nothing of Python.
 //
 // A parser returns false for all that it is not sure of, valid or not, and Python decides. So it
 // may reject too much, but must never accept what Python rejects or would read differently.
@@ -31,11 +31,18 @@ enum {
     INSTANCE_LEASE_MS = 14,
 };
 
+// Numbers from RFC 9113, gRPC and Nacos's schema.
+enum { HTTP2_DATA = 0, HTTP2_HEADERS = 1, HTTP2_END_STREAM = 0x01, HTTP2_END_HEADERS = 0x04 };
+enum { HTTP2_HEAD_BYTES = 9, HTTP2_FRAME_BYTES_MAX = 16384, GRPC_PREFIX_BYTES = 5 };
+enum { ENVELOPE_METADATA = 2, ENVELOPE_BODY = 3, BODY_VALUE = 2 };
+enum { METADATA_TYPE = 3, METADATA_HEADERS = 7, METADATA_CLIENT_IP = 8 };
+
 enum {
     FRAME_LENGTH_BYTES = 4,
     FRAME_HEADER_BYTES = 12,
     PAIRS_CAPACITY = 64,
     DEFAULT_ID_CAPACITY = 320,
+    REQUEST_ID_CAPACITY = 32,
 };
 
 typedef struct {
@@ -85,6 +92,17 @@ typedef struct {
     bool has_failed;
 } OtlpSpan;
 
+typedef struct {
+    uint64_t kind, flags, stream;
+    Span payload;
+} Http2Frame;
+
+typedef struct {
+    Span type, client_ip, body;
+    Pair headers[PAIRS_CAPACITY];
+    size_t header_count;
+} NacosEnvelope;
+
 // Consumes one whole frame without flags.
 bool parse_frame(Span *from, uint64_t body_bytes_max, Frame *frame);
 
@@ -99,6 +117,21 @@ bool parse_otlp_span(Span body, OtlpSpan *span);
 
 // Consumes an accepted Span up to the next attribute that begins with a key. `whole` has its tag.
 bool parse_next_attribute(Span *from, Span *whole, Span *key);
+
+// Consumes one whole frame of any type.
+bool parse_http2_frame(Span *from, Http2Frame *frame);
+
+// Accepts a client's HEADERS frame that holds a whole block, and does not end its stream.
+bool parse_header_block(const Http2Frame *frame, Span *block);
+
+// Accepts a DATA frame that holds exactly one uncompressed message.
+bool parse_grpc_message(const Http2Frame *frame, Span *message);
+
+// Accepts a Payload whose metadata is ASCII. Its body is not read.
+bool parse_envelope(Span message, NacosEnvelope *envelope);
+
+// Accepts the health check of Nacos's clients for Java and Go. The id may be empty.
+bool parse_health_check(Span message, Span *request_id);
 
 // Encode an instance as `wire.codec.encode` does.
 size_t instance_size(const Instance *instance);

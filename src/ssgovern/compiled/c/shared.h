@@ -6,6 +6,14 @@
 // X(class, whether C creates instances and so must know every slot, its slots)
 #define CLASSES(X) \
     X(FrameReader, false, S(_buffer) S(_offset) S(body_bytes_max)) \
+    X(GrpcCall, true, \
+      S(id) S(path) S(credit) S(input) S(unreturned) S(output) S(status) S(has_input) \
+      S(has_headers) S(is_reset) S(is_compressed) S(reason)) \
+    X(HeaderDecoder, false, S(_last)) \
+    X(Http2Server, false, \
+      S(_block) S(_blocked) S(_calls) S(_decoder) S(_initial_window) S(_input) S(_is_leaving) \
+      S(_last_id) S(_message_bytes_max) S(_on_call) S(_output) S(_refusal) S(_unreturned) \
+      S(_window) S(has_preface) S(user_agent)) \
     X(InstanceToRegister, true, \
       S(key) S(instance_id) S(instance) S(session_id) S(time_ms) S(persistent) S(in_traffic) \
       S(lease_ms) S(condition) S(apply_version) S(has_checks)) \
@@ -37,6 +45,7 @@
 // Constants, classes without slots, and functions. `limits` is the dict of that module.
 #define OBJECTS(X) \
     X(INCOMING_KEYS) X(OUTGOING_KEYS) X(telemetry_limits) \
+    X(CONTENT_TYPE) X(PATH) X(RESPONSE_HEADERS) X(SUCCESS) X(TRAILERS) X(USER_AGENT) \
     X(DONE) X(ENTRY) X(NO_WAITER) X(REGISTERED) X(limits) \
     X(LogEntry) X(LogPosition) X(SsGovernError) \
     X(decode_record) X(encode_record) X(key_of) X(place_of) X(run_limits) X(service_field)
@@ -50,6 +59,8 @@
     X(METADATA_PAIRS_MAX) X(METADATA_VALUE_BYTES_MAX) X(OUTBOUND_SOFT_BYTES) X(SERVICE_BYTES_MAX) \
     X(TELEMETRY_NAME_CHARS_MAX) X(UNCOMMITTED_BYTES_MAX) X(UNCOMMITTED_ENTRIES_MAX) \
     X(VERSION_BYTES_MAX) X(WAL_RECORD_BYTES_MAX) X(WEIGHT_MAX) X(ZONE_BYTES_MAX) \
+    X(GRPC_CALLS_MAX) X(GRPC_HEADER_BYTES_MAX) \
+    X(_context) X(_drain_blocked) X(_on_frame) X(count) X(lower) \
     X(_admit_to_streak) X(_begin_streak) X(_parked) X(_unsent_frames) X(_wake) X(abort) \
     X(append) X(apply) X(check_room) X(deliver) \
     X(get_write_buffer_size) X(handle) X(heartbeat_body) \

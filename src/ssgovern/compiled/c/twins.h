@@ -43,6 +43,13 @@ enum { ENTRY_SHARD, ENTRY_EPOCH, ENTRY_REVISION, ENTRY_BODY, ENTRY_KIND, ENTRY_I
     X(encode_run, "encode_run", 1, "Proposal") \
     X(decode_runs, "decode_runs", 1, "ENTRY LogEntry run_limits") \
     X(apply_entries, "_apply_entries", 2, "LogEntry decode_record") \
+    X(receive_http2, "Http2Server.receive", 1, \
+      "CONTENT_TYPE GrpcCall HeaderDecoder Http2Server PATH USER_AGENT limits") \
+    X(send_grpc, "Http2Server.send", 2, "GrpcCall Http2Server RESPONSE_HEADERS") \
+    X(end_grpc, "Http2Server.end", 2, "GrpcCall Http2Server TRAILERS") \
+    X(open_envelope, "open_envelope", 1, "") \
+    X(write_payload, "write_payload", 2, "") \
+    X(answer_health_check, "GrpcRequests.begin", 3, "SUCCESS") \
     X(group_spans, "group_spans", 5, "INCOMING_KEYS OUTGOING_KEYS telemetry_limits")
 
 #define X(function, name, argument_count, needs) \

@@ -13,6 +13,7 @@ import pytest
 from support.certificates import Papers, node_certificate
 from support.foreign import GUARDED, Served
 from support.nacos_clients import (
+    JAVA,
     PYTHON,
     connected,
     hosts,
@@ -269,6 +270,61 @@ def test_subscribers_see_the_instances_of_every_protocol(tmp_path: Path) -> None
             assert (listed["count"], listed["serviceNames"]) == (1, ["orders"])
             await client.deregister("orders", 1001)
             await client.until_pushed([1002])
+
+    with_nacos(tmp_path, body)
+
+
+@pytest.mark.parametrize(
+    ("version", "pushes"),
+    [(JAVA, 1), (PYTHON, 1), ("Nacos-Go-Client:v2.0.0", 1), ("Nacos-Go-Client:v2.3.5", 0), ("", 1)],
+)
+def test_a_connection_is_not_pushed_a_list_that_it_has(
+    tmp_path: Path, version: str, pushes: int
+) -> None:
+    """Only a library that may ignore the response gets a push, and only the first time."""
+
+    async def body(served: Served) -> None:
+        async with connected(served.ports["nacos"], version) as client:
+            await client.register("orders", 1001)
+            for expected in (pushes, 0):
+                await client.ok("SubscribeServiceRequest", serviceName="orders", subscribe=True)
+                for _ in range(expected):
+                    await client.until_pushed([1001])
+                await asyncio.sleep(10 * nacos_limits.NACOS_MERGE_MS / 1000.0)
+            await served.registry.register("orders", host="127.0.0.3", port=1002)
+            assert len((await client.pushed())["serviceInfo"]["hosts"]) == 2
+
+    with_nacos(tmp_path, body)
+
+
+@pytest.mark.parametrize("version", [JAVA, "Nacos-Go-Client:v2.3.5"])
+def test_a_subscriber_that_saw_a_passing_change_is_corrected(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, version: str
+) -> None:
+    """Two merged changes cancel out for earlier subscribers, but not for one between them."""
+    monkeypatch.setattr(nacos_limits, "NACOS_MERGE_MS", 500)
+    monkeypatch.setattr(nacos_limits, "NACOS_APPLY_MS", 600_000)
+
+    async def body(served: Served) -> None:
+        port = served.ports["nacos"]
+        async with connected(port) as early, connected(port, version) as late:
+            await early.ok("SubscribeServiceRequest", serviceName="orders", subscribe=True)
+            await early.register("orders", 1001)
+            seen = await late.ok("SubscribeServiceRequest", serviceName="orders", subscribe=True)
+            await early.deregister("orders", 1001)
+            assert len(seen["serviceInfo"]["hosts"]) == 1
+            assert (await late.until_pushed([]))["lastRefTime"] > seen["serviceInfo"]["lastRefTime"]
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_capped_weight_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    """The registration succeeds, and the warning names the service."""
+
+    async def body(served: Served) -> None:
+        async with connected(served.ports["nacos"]) as client:
+            await client.register("orders", 1001, weight=500)
+        assert "orders was given a Nacos weight above 100" in caplog.text
 
     with_nacos(tmp_path, body)
 

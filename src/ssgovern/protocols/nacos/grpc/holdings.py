@@ -86,6 +86,8 @@ class NacosHoldings:
             holder = self._holders[session] = _Holder(self._context, session)
             self._leases.add(holder)
         await holder.replace(caller, key, instances)
+        for fields in wanted:
+            self._naming.maybe_warn_of_weight(key, fields)
 
     async def deregister(
         self, session: NacosSession, caller: Caller, key: ServiceKey, instance: Fields

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
-from typing import Any, NamedTuple
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from google.protobuf.message import DecodeError
 
+from ssgovern.compiled import twin
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.protocols.nacos.fields import Fields
 from ssgovern.server.api.foreign.http import parse_json
@@ -49,18 +52,16 @@ def _payload_class() -> Any:
 _PAYLOAD = _payload_class()
 
 
-class Payload(NamedTuple):
+@dataclass(slots=True)
+class Payload:
     """A received message."""
 
     type: str
     body: Fields
-    metadata: Any
-    """The protobuf message. Most requests need none of its other fields, so they stay in it."""
-
-    @property
-    def client_ip(self) -> str:
-        """The client's IP address, as reported by the client itself."""
-        return str(self.metadata.client_ip)
+    client_ip: str
+    """The client's IP address, as reported by the client itself."""
+    headers: Mapping[str, str]
+    """By their names in lower case."""
 
     @property
     def token(self) -> str:
@@ -69,7 +70,7 @@ class Payload(NamedTuple):
         One of our tokens also counts as the access key, which a client sends without logging in.
         Any other access key is a leftover from another server, and is ignored.
         """
-        headers = {each.name.lower(): str(each.value) for each in self.metadata.headers[:]}
+        headers = self.headers
         if token := headers.get("accesstoken"):
             return token
         # Configuration clients use the first header, and naming clients the second.
@@ -77,19 +78,28 @@ class Payload(NamedTuple):
         return key if key.startswith(f"{TOKEN_PREFIX}_") else ""
 
 
+@twin()
+def open_envelope(message: bytes) -> tuple[str, bytes, str, dict[str, str]]:
+    """Return the fields of a `Payload`, with the body still encoded. Raises DecodeError."""
+    decoded = _PAYLOAD.FromString(message)
+    metadata = decoded.metadata
+    headers = {each.name.lower(): each.value for each in metadata.headers[:]}
+    return metadata.type, decoded.body.value, metadata.client_ip, headers
+
+
 def read_payload(message: bytes) -> Payload:
     """Decode a message. Raises InvalidArgumentError."""
     try:
-        decoded = _PAYLOAD.FromString(message)
+        type_, text, client_ip, headers = open_envelope(message)
     except DecodeError:
         raise InvalidArgumentError("not a Nacos payload", field="body") from None
-    body = parse_json(decoded.body.value)
+    body = parse_json(text)
     if not isinstance(body, dict):
         raise InvalidArgumentError("the body must be a JSON object", field="body")
-    metadata = decoded.metadata
-    return Payload(metadata.type, Fields(body), metadata)
+    return Payload(type_, Fields(body), client_ip, headers)
 
 
+@twin()
 def write_payload(type_: str, body: bytes) -> bytes:
     """Encode a message with its gRPC prefix."""
     name = type_.encode()

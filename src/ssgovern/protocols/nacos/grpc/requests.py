@@ -10,7 +10,9 @@ import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
+from functools import partial
 
+from ssgovern.compiled import twin
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -19,6 +21,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
+from ssgovern.model import ServiceKey
 from ssgovern.protocols.nacos import limits
 from ssgovern.protocols.nacos.fields import Fields
 from ssgovern.protocols.nacos.grpc.holdings import NacosHoldings
@@ -27,8 +30,9 @@ from ssgovern.protocols.nacos.grpc.session import NacosSession
 from ssgovern.protocols.nacos.grpc.subscriptions import NacosSubscriptions, item_fields
 from ssgovern.protocols.nacos.items import KEY_LABEL, md5_of, read_publication, type_shown
 from ssgovern.protocols.nacos.names import SpelledKey
-from ssgovern.protocols.nacos.naming import selection_of
+from ssgovern.protocols.nacos.naming import ServiceSelection, selection_of
 from ssgovern.protocols.nacos.shared import NacosParts
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.server.api.foreign.topic_cache import CacheFullError
@@ -38,6 +42,7 @@ log = logging.getLogger("ssgovern.nacos")
 
 _NO_ITEM, _UNREGISTERED, _NO_HANDLER, _FORBIDDEN, _BUG, _UNPARSABLE = 300, 301, 302, 403, 500, 502
 _OVERLOADED = 503
+_SUCCESS = "2xx"
 _ERROR = "ErrorResponse"
 _DUBBO_PROBE = "Dubbo-Nacos-Test"
 """The item and the service that Dubbo reads to test a connection. It does not start if denied."""
@@ -51,7 +56,9 @@ _ALWAYS_PRESENT: Mapping[str, Mapping[str, object]] = {
 
 
 _GrpcRequest = tuple[NacosSession, Caller, Fields]
-_Handler = Callable[[_GrpcRequest], Awaitable[bytes]]
+Later = Callable[[], Awaitable[bytes]]
+"""The rest of a request that has to wait. Only such a request costs a task."""
+_Handler = Callable[[_GrpcRequest], bytes | Later]
 """Handles one type of request, and returns a JSON fragment for the response.
 
 The fragment holds the members that are specific to that type, each preceded by a comma.
@@ -62,6 +69,10 @@ def _members(values: Mapping[str, object]) -> bytes:
     return b"," + json_bytes(values)[1:-1]
 
 
+def _waiting(handle: Callable[[_GrpcRequest], Awaitable[bytes]]) -> _Handler:
+    return lambda request: partial(handle, request)
+
+
 class GrpcRequests:
     """The request handlers of one node."""
 
@@ -70,23 +81,30 @@ class GrpcRequests:
     ) -> None:
         self._parts = parts
         self._context = parts.context
+        self._loop = asyncio.get_running_loop()
         self._holdings = holdings
         self._subscriptions = subscriptions
         self._handlers: dict[str, tuple[str, _Handler]] = {
-            "InstanceRequest": ("InstanceResponse", self._instance),
-            "PersistentInstanceRequest": ("InstanceResponse", self._persistent),
-            "BatchInstanceRequest": ("BatchInstanceResponse", self._batch),
+            "InstanceRequest": ("InstanceResponse", _waiting(self._instance)),
+            "PersistentInstanceRequest": ("InstanceResponse", _waiting(self._persistent)),
+            "BatchInstanceRequest": ("BatchInstanceResponse", _waiting(self._batch)),
             "SubscribeServiceRequest": ("SubscribeServiceResponse", self._subscribe),
-            "ServiceQueryRequest": ("QueryServiceResponse", self._query),
-            "ServiceListRequest": ("ServiceListResponse", self._list),
+            "ServiceQueryRequest": ("QueryServiceResponse", _waiting(self._query)),
+            "ServiceListRequest": ("ServiceListResponse", _waiting(self._list)),
             "ConfigQueryRequest": ("ConfigQueryResponse", self._read),
-            "ConfigPublishRequest": ("ConfigPublishResponse", self._publish),
-            "ConfigRemoveRequest": ("ConfigRemoveResponse", self._remove),
-            "ConfigBatchListenRequest": ("ConfigChangeBatchListenResponse", self._listen),
+            "ConfigPublishRequest": ("ConfigPublishResponse", _waiting(self._publish)),
+            "ConfigRemoveRequest": ("ConfigRemoveResponse", _waiting(self._remove)),
+            "ConfigBatchListenRequest": ("ConfigChangeBatchListenResponse", _waiting(self._listen)),
         }
 
-    def begin(self, message: bytes, connection_id: str, *, is_set_up: bool) -> bytes | Payload:
-        """Return the response if it needs no waiting; otherwise the payload to pass to `answer`."""
+    @twin(SUCCESS=_SUCCESS)
+    def begin(
+        self,
+        message: bytes,
+        connection_id: str,
+        is_set_up: bool,
+    ) -> bytes | Payload:
+        """Return the response if it needs no caller; otherwise the payload to pass to `answer`."""
         try:
             payload = read_payload(message)
             request_id = payload.body.text("requestId")
@@ -104,7 +122,7 @@ class GrpcRequests:
         reason = "this node is overloaded: try again"
         return self._failure(_ERROR, payload.body.text("requestId"), _OVERLOADED, reason)
 
-    async def answer(
+    def answer(
         self,
         payload: Payload,
         address: str,
@@ -112,7 +130,7 @@ class GrpcRequests:
         *,
         is_tls: bool,
         on_caller: Callable[[Caller, Payload], None],
-    ) -> bytes:
+    ) -> bytes | Later:
         """Return the response to a request. `session` is None before the connection's setup."""
         request_id = payload.body.text("requestId")
         if session is None:
@@ -129,27 +147,43 @@ class GrpcRequests:
                 payload.token if context.access.enforced else "", address, is_tls=is_tls
             )
             on_caller(caller, payload)
-            members = await handle((session, caller, payload.body))
-        except (UnauthenticatedError, PermissionDeniedError) as error:
+            members = handle((session, caller, payload.body))
+        except Exception as error:  # noqa: BLE001 - a bug fails one request, not the node
+            return self._failed(payload, session, caller or Caller(None, address), error)
+        if isinstance(members, bytes):
+            return self._success(type_, request_id, members)
+        return partial(self._finish, payload, session, caller, members)
+
+    async def _finish(
+        self, payload: Payload, session: NacosSession, caller: Caller, later: Later
+    ) -> bytes:
+        try:
+            members = await later()
+        except Exception as error:  # noqa: BLE001 - a bug fails one request, not the node
+            return self._failed(payload, session, caller, error)
+        type_, _ = self._handlers[payload.type]
+        return self._success(type_, payload.body.text("requestId"), members)
+
+    def _failed(
+        self, payload: Payload, session: NacosSession, caller: Caller, error: Exception
+    ) -> bytes:
+        (type_, _), request_id = self._handlers[payload.type], payload.body.text("requestId")
+        if isinstance(error, UnauthenticatedError | PermissionDeniedError):
             if isinstance(error, PermissionDeniedError) and (probed := self._probed(payload)):
                 return probed
-            principal = None if caller is None else caller.principal
-            context.audit.note(principal, address, context.name, payload.type, error=error)
+            self._context.audit.note(*caller, self._context.name, payload.type, error=error)
             self._on_refused(session, payload, error)
             return self._failure(type_, request_id, _FORBIDDEN, error.message)
-        except CacheFullError as error:
+        if isinstance(error, CacheFullError):
             # This is the only error after which a Java client leaves a node that is healthy.
             session.was_sent_away = session.keeps_lease = True
             return self._failure(_ERROR, request_id, _UNREGISTERED, error.message)
-        except SsGovernError as error:
+        if isinstance(error, SsGovernError):
             is_absent = isinstance(error, NotFoundError) and payload.type == "ConfigQueryRequest"
             code = _NO_ITEM if is_absent else STATUSES[error.code]
             return self._failure(type_, request_id, code, error.message)
-        except Exception:
-            # The outermost handler: a bug fails one request, not the node.
-            log.exception("%s failed", payload.type)
-            return self._failure(type_, request_id, _BUG, "internal error; see the node's log")
-        return self._success(type_, request_id, members)
+        log.error("%s failed", payload.type, exc_info=error)
+        return self._failure(type_, request_id, _BUG, "internal error; see the node's log")
 
     def _probed(self, payload: Payload) -> bytes | None:
         """Return an empty answer if the request is Dubbo's test, which then needs no right."""
@@ -171,7 +205,7 @@ class GrpcRequests:
                 self._parts.items.on_refused(session.client, self._item(each).key, error)
 
     def _success(self, type_: str, request_id: str, members: bytes) -> bytes:
-        self._context.count("2xx")
+        self._context.count(_SUCCESS)
         echoed = b',"requestId":' + json_bytes(request_id) if request_id else b""
         body = b'{"resultCode":200,"errorCode":0,"success":true%b%b}' % (echoed, members)
         return write_payload(type_, body)
@@ -213,21 +247,23 @@ class GrpcRequests:
         await self._holdings.replace(session, caller, self._service(body).key, instances)
         return _members({"type": "batchRegisterInstance"})
 
-    async def _subscribe(self, request: _GrpcRequest) -> bytes:
+    def _subscribe(self, request: _GrpcRequest) -> bytes | Later:
         session, caller, body = request
         selection = selection_of(self._service(body), body.text("clusters"))
-        if body.flag("subscribe", default=False):
-            info = await self._subscriptions.subscribe(session, caller, selection)
-        else:
+        if not body.flag("subscribe", default=False):
             self._subscriptions.unsubscribe(session, selection)
-            info = await self._parts.naming.service_info(caller, selection, is_http=False)
-        return b',"serviceInfo":' + info
+            return partial(self._service_info, caller, selection)
+        members = self._subscriptions.maybe_subscribe(session, caller, selection)
+        return members or partial(self._subscriptions.subscribe, session, caller, selection)
 
     async def _query(self, request: _GrpcRequest) -> bytes:
         _, caller, body = request
         # The Python client spells it `healthOnly`.
         only = body.flag("healthyOnly", default=body.flag("healthOnly", default=False))
         selection = selection_of(self._service(body), body.text("cluster"), healthy_only=only)
+        return await self._service_info(caller, selection)
+
+    async def _service_info(self, caller: Caller, selection: ServiceSelection) -> bytes:
         info = await self._parts.naming.service_info(caller, selection, is_http=False)
         return b',"serviceInfo":' + info
 
@@ -243,27 +279,29 @@ class GrpcRequests:
         name = body.required("dataId")
         return self._parts.names.item(body.text("tenant"), body.text("group"), name)
 
-    async def _read(self, request: _GrpcRequest) -> bytes:
+    def _read(self, request: _GrpcRequest) -> bytes | Later:
         session, caller, body = request
-        key = self._item(body).key
-        session.attention.on_read(key, asyncio.get_running_loop().time())
+        key, items = self._item(body).key, self._parts.items
+        session.attention.on_read(key, self._loop.time())
+        if (cached := items.cached.peek(caller, key, session.client.identity)) is None:
+            return partial(self._fetch, session, caller, key)
+        item, version = cached
+        items.followers.on_received(session.client, key, version)
+        # After a change, all of an item's followers read the same version.
+        members: bytes | None = item.rendered.get(name := (_content_members, version.version))
+        if members is None:
+            members = item.rendered[name] = _content_members(version)
+        return members
+
+    async def _fetch(self, session: NacosSession, caller: Caller, key: ServiceKey) -> bytes:
         try:
-            version, content = await self._parts.items.used(caller, key, session.client.identity)
+            version, _ = await self._parts.items.used(caller, key, session.client.identity)
         except NotFoundError:
             # The Python client does not listen again after it has read a deletion.
             self._parts.items.followers.on_received(session.client, key, None)
             raise
         self._parts.items.followers.on_received(session.client, key, version)
-        return _members(
-            {
-                "content": content.decode(errors="replace"),
-                "md5": md5_of(content),
-                "contentType": type_shown(version),
-                "lastModified": version.published_at_ms,
-                "encryptedDataKey": version.labels.get(KEY_LABEL, ""),
-                "beta": version.audience is not None,
-            }
-        )
+        return _content_members(version)
 
     async def _publish(self, request: _GrpcRequest) -> bytes:
         _, caller, body = request
@@ -291,6 +329,20 @@ class GrpcRequests:
         else:
             self._subscriptions.stop_listening(session, known)
         return _members({"changedConfigs": [item_fields(each) for each in changed]})
+
+
+def _content_members(version: ConfigVersion) -> bytes:
+    content = version.content or b""
+    return _members(
+        {
+            "content": content.decode(errors="replace"),
+            "md5": md5_of(content),
+            "contentType": type_shown(version),
+            "lastModified": version.published_at_ms,
+            "encryptedDataKey": version.labels.get(KEY_LABEL, ""),
+            "beta": version.audience is not None,
+        }
+    )
 
 
 def _given(body: Fields) -> dict[str, object]:

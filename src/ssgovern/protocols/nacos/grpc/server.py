@@ -23,7 +23,7 @@ from ssgovern.protocols.nacos.followers import listening_client
 from ssgovern.protocols.nacos.grpc.holdings import NacosHoldings
 from ssgovern.protocols.nacos.grpc.moves import ClientMoves
 from ssgovern.protocols.nacos.grpc.payload import Payload, read_payload
-from ssgovern.protocols.nacos.grpc.requests import GrpcRequests
+from ssgovern.protocols.nacos.grpc.requests import GrpcRequests, Later
 from ssgovern.protocols.nacos.grpc.session import NacosSession
 from ssgovern.protocols.nacos.grpc.subscriptions import NacosSubscriptions
 from ssgovern.protocols.nacos.items import identity_of
@@ -43,6 +43,7 @@ log = logging.getLogger("ssgovern.nacos")
 _UNARY, _STREAM = b"/Request/request", b"/BiRequestStream/requestBiStream"
 _ONLY_GRPC = "this port speaks only gRPC: Nacos's HTTP port is usually 1000 below it"
 _QUIET_S = 0.1
+_SWEEPS_PER_ROUND = 5
 _TOGETHER_MS = 20_000
 """Nodes that became ready within this time of each other have started together."""
 _ABILITIES = {
@@ -143,12 +144,17 @@ class GrpcPort:
 
     async def _sweep(self) -> None:
         while True:
-            await asyncio.sleep(nacos_limits.NACOS_ACKNOWLEDGE_MS / 5000.0)
-            now_s = self.loop.time()
-            for connection in list(self.connections):
-                connection.on_time(now_s)
-            self.subscriptions.push_after_responses(now_s)
-            self.subscriptions.close_unfed()
+            # A push that is sent during a round is not overdue before the next one.
+            round_s = nacos_limits.NACOS_ACKNOWLEDGE_MS / 1000.0
+            idle_since_s = self.loop.time() + round_s - nacos_limits.NACOS_IDLE_MS / 1000.0
+            watched = [each for each in self.connections if each.needs_timer(idle_since_s)]
+            for _ in range(_SWEEPS_PER_ROUND):
+                await asyncio.sleep(round_s / _SWEEPS_PER_ROUND)
+                now_s = self.loop.time()
+                for connection in watched:
+                    connection.on_time(now_s)
+                self.subscriptions.push_after_responses(now_s)
+                self.subscriptions.close_unfed()
 
 
 class GrpcConnection(TcpConnection):
@@ -251,6 +257,11 @@ class GrpcConnection(TcpConnection):
             self._http2.end(call, CallStatus.UNAVAILABLE)
         self._flush()
 
+    def needs_timer(self, idle_since_s: float) -> bool:
+        """Whether the client has been silent since then, or has pushes or bytes pending."""
+        has_pushes = self.session is not None and self.session.unacknowledged > 0
+        return has_pushes or self._counted_bytes > 0 or self._received_s <= idle_since_s
+
     def on_time(self, now_s: float) -> None:
         """Repeat overdue pushes, probe a silent client, and close a dead one."""
         # Queued input may hold the acknowledgements.
@@ -285,6 +296,7 @@ class GrpcConnection(TcpConnection):
 
     def handle(self, data: bytes) -> None:
         """Handle bytes that the client sent."""
+        self._will_flush = True
         try:
             for call, message in self._http2.receive(data):
                 if self.transport is None:
@@ -312,7 +324,8 @@ class GrpcConnection(TcpConnection):
             self._http2.end(call, CallStatus.INTERNAL)
         else:
             is_set_up = self.session is not None or self.is_leaving
-            begun = self._grpc.requests.begin(message, self._id, is_set_up=is_set_up)
+            begun: Payload | Later | bytes
+            begun = self._grpc.requests.begin(message, self._id, is_set_up)
             if self.is_leaving:
                 if isinstance(begun, bytes):
                     self._respond(call, begun)
@@ -325,6 +338,13 @@ class GrpcConnection(TcpConnection):
                 self._respond(call, begun)
                 return
             self._grpc.expected.pop(self._id, None)
+            # A request must not overtake one whose task has yet to start.
+            if isinstance(begun, Payload) and self.session is not None and not self._answering:
+                begun = self._dispatch(begun, self.session)
+                if isinstance(begun, bytes):
+                    self._respond(call, begun)
+                    self._answered_s = self._received_s
+                    return
             self._answering[call] = len(message)
             self._answering_bytes += len(message)
             self.port.start(self._answer(call, begun, self.session))
@@ -345,19 +365,20 @@ class GrpcConnection(TcpConnection):
             and self._grpc.is_after_outage
         )
 
+    def _dispatch(self, payload: Payload, session: NacosSession | None) -> bytes | Later:
+        return self._grpc.requests.answer(
+            payload, self.address, session, is_tls=self.is_tls, on_caller=self._on_caller
+        )
+
     async def _answer(
-        self, call: GrpcCall, begun: Payload | bytes, session: NacosSession | None
+        self, call: GrpcCall, begun: Payload | Later | bytes, session: NacosSession | None
     ) -> None:
         if isinstance(begun, bytes):
             await asyncio.sleep(nacos_limits.NACOS_PYTHON_PAUSE_MS / 1000.0)
-            response = begun
-        else:
+        elif isinstance(begun, Payload):
             # Since the call arrived, the same read may have set the session up, or closed it.
-            session = session or self.session
-            response = await self._grpc.requests.answer(
-                begun, self.address, session, is_tls=self.is_tls, on_caller=self._on_caller
-            )
-        self._respond(call, response)
+            begun = self._dispatch(begun, session or self.session)
+        self._respond(call, begun if isinstance(begun, bytes) else await begun())
         self._answered_s = self._grpc.loop.time()
         self._answering_bytes -= self._answering.pop(call)
         if self._answering:

@@ -54,6 +54,8 @@ class NacosSession:
         )
         self.may_reconnect_twice = self.is_python and version >= (3, 2)
         """Whether both a broken stream and a failed health check start a reconnection."""
+        self.applies_responses = client_version.startswith("Nacos-Go-Client") and version >= (2, 1)
+        """Whether it also uses the list in the response to a subscription that it repeats."""
         self.client = client
         self.attention = Attention()
         self.is_open = True

@@ -1,8 +1,8 @@
 """Pushes the changes of services and items to the connections that subscribed to them.
 
 Invariants: several changes of a service are merged into one push. Each push is encoded once for all
-subscribers that select the same instances. The `lastRefTime` in a push is higher than in every list
-of that service that was sent before.
+subscribers that select the same instances. The `lastRefTime` in the push of a change is higher than
+in every list of that service that was sent before.
 """
 
 from __future__ import annotations
@@ -28,6 +28,7 @@ from ssgovern.protocols.nacos.names import SpelledKey
 from ssgovern.protocols.nacos.naming import ServiceSelection, has_unhealthy
 from ssgovern.protocols.nacos.shared import NacosParts
 from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.server.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX
 from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.server.api.foreign.topic_cache import CachedServices
 from ssgovern.wire.pb import applied_pb2
@@ -45,11 +46,11 @@ class _Selected:
 
     followed: CachedServices
     listener: Callable[..., None]
+    pushed: tuple[bytes, bool]
+    """The hosts that the subscribers have. A change that clients cannot see is not pushed."""
     sessions: dict[NacosSession, None] = field(default_factory=dict)
     newcomers: dict[NacosSession, None] = field(default_factory=dict)
     """The subscribers that need a push even if the list has not changed."""
-    pushed: tuple[bytes, bool] | None = None
-    """The hosts of the last push. A change that clients cannot see is not pushed."""
     settings: service_settings.SettingsTopic | None = None
     """Followed from the time that the service first has an unhealthy instance."""
 
@@ -116,29 +117,66 @@ class NacosSubscriptions:
     async def subscribe(
         self, session: NacosSession, caller: Caller, selection: ServiceSelection
     ) -> bytes:
-        """Subscribe to a selection and return its ServiceInfo."""
-        key, cache = selection.service.key, self._context.service_cache
-        threshold = await self._naming.threshold(caller, key)
-        followed = await cache.follow(key)
+        """Subscribe to a selection; return the member `serviceInfo` of the response."""
+        threshold = await self._naming.threshold(caller, selection.service.key)
+        followed = await self._context.service_cache.follow(selection.service.key)
         # Check again, because the right may have been revoked during the wait.
+        self._context.check_read(caller, selection.service.key)
+        return self._add(session, caller, selection, followed, threshold)
+
+    def maybe_subscribe(
+        self, session: NacosSession, caller: Caller, selection: ServiceSelection
+    ) -> bytes | None:
+        """Like `subscribe`, but return None if a list, its threshold or its group must load."""
+        key = selection.service.key
         self._context.check_read(caller, key)
-        copy = followed.copy_of(key)
-        if session.is_open:
-            mine = self._services.setdefault(session, {})
-            _check_room(mine, selection)
-            mine[selection] = caller
-            selected = self._selected.get(selection)
-            if selected is None:
-                listener = partial(self._make_due, selection)
-                selected = self._selected[selection] = _Selected(followed, listener)
-                followed.listeners[listener] = None
-            # Also send the list as a push, because a client that resubscribes after reconnecting
-            # ignores the response.
-            selected.sessions[session] = selected.newcomers[session] = None
+        followed = self._context.service_cache.followed(key)
+        if (
+            followed is None
+            or has_unhealthy(followed.copy_of(key))
+            or key.service.startswith(PROVIDERS_PREFIX)
+        ):
+            return None
+        return self._add(session, caller, selection, followed, None)
+
+    def _add(
+        self,
+        session: NacosSession,
+        caller: Caller,
+        selection: ServiceSelection,
+        followed: CachedServices,
+        threshold: float | None,
+    ) -> bytes:
+        copy, dubbo = followed.copy_of(selection.service.key), self._naming.dubbo
+        now = self._context.service_cache.clock.now()
+        member = b',"serviceInfo":' + selection.service_info(copy, dubbo, now, threshold)
+        if not session.is_open:
+            return member
+        mine = self._services.setdefault(session, {})
+        _check_room(mine, selection)
+        mine[selection] = caller
+        hosts, now_s = selection.hosts(copy, dubbo, threshold), self._loop.time()
+        self._answered.append(_Answered(now_s, session, selection, hosts))
+        selected = self._selected.get(selection)
+        if selected is None:
+            listener = partial(self._make_due, selection)
+            selected = self._selected[selection] = _Selected(followed, listener, hosts)
+            followed.listeners[listener] = None
+            # This makes the selection follow its threshold.
             self._make_due(selection)
-            hosts = selection.hosts(copy, self._naming.dubbo, threshold)
-            self._answered.append(_Answered(self._loop.time(), session, selection, hosts))
-        return selection.service_info(copy, self._naming.dubbo, cache.clock.now(), threshold)
+        is_current = hosts == selected.pushed
+        has_list = is_current and (session.applies_responses or session in selected.sessions)
+        selected.sessions[session] = None
+        # Other clients ignore the response when they subscribe again after reconnecting.
+        if has_list:
+            return member
+        if is_current and session.is_java:
+            # This push shares the response's write. Other libraries would warn of its equal time.
+            session.push(selection, self._list_push(selection, member), now_s)
+        else:
+            selected.newcomers[session] = None
+            self._make_due(selection)
+        return member
 
     def push_after_responses(self, now_s: float) -> None:
         """Push a list again if it changed soon after the response to a subscription.
@@ -225,16 +263,15 @@ class NacosSubscriptions:
             return 0
         changed_at = self._context.service_cache.clock.tick()
         info = selection.service_info(copy, self._naming.dubbo, changed_at, threshold)
-        names = {
-            "namespace": service.namespace,
-            "groupName": service.group,
-            "serviceName": service.key.service,
-        }
-        push = self.new_push("NotifySubscriberRequest", names, b',"serviceInfo":' + info)
-        now_s = self._loop.time()
+        push, now_s = self._list_push(selection, b',"serviceInfo":' + info), self._loop.time()
         for session in receivers:
             session.push(selection, push, now_s)
         return len(receivers)
+
+    def _list_push(self, selection: ServiceSelection, member: bytes) -> NacosPush:
+        key, namespace, group = selection.service
+        names = {"namespace": namespace, "groupName": group, "serviceName": key.service}
+        return self.new_push("NotifySubscriberRequest", names, member)
 
     # --- items -----------------------------------------------------------------------------
 

@@ -375,6 +375,15 @@ class TopicCache(Generic[M]):
             self.note_reader(found, key.service)
         return None if self._lacks_write(found, key) else held
 
+    def followed(self, key: ServiceKey) -> CachedTopic[M] | None:
+        """Return the result of `follow`, or None if that would have to wait."""
+        found = self._topics.get(key)
+        if found is None or not found.watch.is_loaded or found.watch.error is not None:
+            return None
+        self._use(found)
+        self.note_reader(found)
+        return None if key in self._written and self._lacks_write(found, key) else found
+
     async def group(self, namespace: str, group: str) -> CachedTopic[M]:
         """Follow all topics of a group. Raises as `follow` does."""
         return await self.follow(Pattern(namespace, group, ""))
