@@ -66,6 +66,7 @@ def main() -> int:
         value=plugins.VALUE,
         say=say,
         nacos_jar=arguments.nacos_jar,
+        has_rnacos=arguments.rnacos,
     )
     bench.directory.mkdir(parents=True)
     try:
@@ -146,6 +147,11 @@ def _arguments() -> argparse.Namespace:
         default="",
         metavar="PATH",
         help="the interpreter of nodes and load (default: one built with PGO, if installed)",
+    )
+    parser.add_argument(
+        "--rnacos",
+        action="store_true",
+        help="also measure r-nacos in nacos-calls; cargo builds it once, in about ten minutes",
     )
     parser.add_argument(
         "--nacos-jar",

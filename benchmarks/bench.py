@@ -37,6 +37,7 @@ class Bench:
     say: Callable[[str], None]
     nacos_jar: Path | None = None
     """The server of a release of Nacos 2."""
+    has_rnacos: bool = False
 
     @property
     def is_shared(self) -> bool:

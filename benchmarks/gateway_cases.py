@@ -2,6 +2,8 @@
 
 import asyncio
 import contextlib
+import itertools
+import os
 import re
 import shutil
 import statistics
@@ -18,6 +20,7 @@ from benchmarks.bench import OURS, Bench, Case
 from benchmarks.cases import node
 from benchmarks.contender import HOST, free_port, running
 from benchmarks.cpu import resident_bytes, scheduled_s
+from benchmarks.gateway_parts import StaticGateway
 from benchmarks.peers.gateways import (
     ENVOY,
     GATEWAYS,
@@ -35,6 +38,7 @@ from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.sdk.rules.limits import RULES_PER_DOCUMENT_MAX
 
 _PER_SERVICE = 10
+_ROUTES = 500
 _REPORT_S = 10.0
 _JVM_WARM_UP_S = 30
 _ENTRY = "{match: {path: /api/*}, forward: orders, strip: /api, auth: keys}"
@@ -49,6 +53,8 @@ class _Gateway(NamedTuple):
     port: int
     pids: Sequence[int]
     """For ours, the agent and then Envoy."""
+    path: str = "/api/orders/17"
+    """The path that the load requests."""
 
 
 class _Site:
@@ -79,13 +85,14 @@ class _Site:
         await process.until_serving(answers, within_s=300.0)
         return _Gateway(port, [process.pid])
 
-    async def launch_ours(self, path: str) -> _Gateway:
+    async def launch_ours(self, path: str, *flags: str) -> _Gateway:
         # The checkout's path may be too long for sockets.
         state = self._stack.enter_context(tempfile.TemporaryDirectory())
         argv = [sys.executable, "-m", "ssgovern.cli.main", "gateway", "-s", self._address]
         argv += ["--port", str(port := free_port()), "--concurrency", "1", "--state-dir", state]
-        agent = await self.launch("gateway", Launch(argv), port, path)
+        agent = await self.launch("gateway", Launch([*argv, *flags]), port, path)
         [lock] = Path(state).glob("*/envoy.pid")
+        self.admin_socket = lock.with_name("admin.sock")
         return _Gateway(port, [*agent.pids, int(lock.read_text())])
 
 
@@ -112,7 +119,7 @@ async def _load(gateway: _Gateway, seconds: float) -> tuple[float, float]:
     before_s = sum(map(scheduled_s, gateway.pids))
     wrk = await asyncio.create_subprocess_exec(
         *("wrk", "-t1", "-c32", f"-d{seconds:.0f}s", "--timeout", "30s", "-H", f"x-api-key: {KEY}"),
-        f"http://{HOST}:{gateway.port}/api/orders/17",
+        f"http://{HOST}:{gateway.port}{gateway.path}",
         stdout=asyncio.subprocess.PIPE,
     )
     text = (await wrk.communicate())[0].decode()
@@ -207,6 +214,74 @@ async def throughput(bench: Bench) -> list[Result]:
     ]
 
 
+async def parts(bench: Bench) -> list[Result]:
+    """Add our pieces to the hand-written configuration, one at a time."""
+    if missing := _missing("wrk", "nginx"):
+        return [Result("gateway: the cost of each piece", {OURS: missing})]
+    async with contextlib.AsyncExitStack() as stack:
+        registry = await (site := _Site(bench, stack)).start()
+        await registry.register("orders", host=HOST, port=site.ports[0])
+        for text in _RULES:
+            await RuleStore(registry).publish(check_text(text))
+        await site.launch_ours("/api/", "--access-log", os.devnull)
+        steps = {ENVOY: (envoy_by_hand(port := free_port(), site.ports[0]), port)}
+        steps |= StaticGateway(site.admin_socket).steps()
+        gateways = {
+            name: await site.launch(f"step-{number}", *step, "/api/")
+            for number, (name, step) in enumerate(steps.items())
+        }
+        # A piece costs less than the machine's speed varies, so each runs at the same time as
+        # the hand-written configuration, on the same core.
+        by_hand, results = gateways.pop(ENVOY), []
+        for name, each in gateways.items():
+            rounds = [
+                await asyncio.gather(_load(each, 1.0), _load(by_hand, 1.0))
+                for _ in range(1 + bench.rounds)
+            ][1:]
+            figures = {
+                OURS: _median([ours for (_, ours), _ in rounds]),
+                ENVOY: _median([theirs for _, (_, theirs) in rounds]),
+            }
+            results.append(Result(f"gateway: processor time after adding {name}", {**figures}))
+    return results
+
+
+async def many_routes(bench: Bench) -> list[Result]:
+    """Load the first and the last of many entries, of which every second one needs a key."""
+    what = f"gateway: processor time for a request to the last of {_ROUTES} entries"
+    if missing := _missing("wrk", "nginx"):
+        return [Result(what, {OURS: missing})]
+    async with contextlib.AsyncExitStack() as stack:
+        registry = await (site := _Site(bench, stack)).start()
+        store, names = RuleStore(registry), [f"s{number}" for number in range(_ROUTES)]
+        member = ssgovern.Instance(id="", host=HOST, port=site.ports[0])
+        await registry.register_all([(name, member) for name in names])
+        await store.publish(check_text(_RULES[1]))
+        await _publish_entries(store, names, "/api", ("", ", auth: keys"))
+        gateway = await site.launch_ours(f"/api/{names[-1]}/")
+        ends = {e: gateway._replace(path=f"/api/{e}/17") for e in (*names[:2], *names[-2:])}
+        await _load(ends[names[0]], bench.timing.warm_up_s)
+        _, costs = await _in_turn(bench, ends)
+    return [
+        Result(f"{what}, {kind}", {OURS: costs[names[at - 2]], "the first": costs[names[at]]})
+        for at, kind in enumerate(("plain", "with a key"))
+    ]
+
+
+async def _publish_entries(
+    store: RuleStore, names: Sequence[str], prefix: str = "", fields: Sequence[str] = ("",)
+) -> None:
+    """Publish an entry for each service. The entries get the further `fields` in turn."""
+    entries = [
+        f"{{match: {{path: {prefix}/{name}/*}}, forward: {name}{more}}}"
+        for name, more in zip(names, itertools.cycle(fields))
+    ]
+    for first in range(0, len(entries), RULES_PER_DOCUMENT_MAX):
+        rules = ", ".join(entries[first : first + RULES_PER_DOCUMENT_MAX])
+        text = f"{{kind: entry, service: gateway, part: p{first}, rules: [{rules}]}}"
+        await store.publish(check_text(text))
+
+
 def _missing(*programs: str) -> NotMeasured | None:
     absent = [e for e in programs if not (shutil.which(e) or shutil.which(e, path="/usr/sbin"))]
     return NotMeasured(f"{' and '.join(absent)} must be installed") if absent else None
@@ -228,11 +303,7 @@ async def _costs(bench: Bench, services: int) -> _Costs:
         store, names = RuleStore(registry), [f"s{number}" for number in range(services)]
         members = [ssgovern.Instance(id="", host=HOST, port=e, version=f"v{e}") for e in ports]
         await registry.register_all([(name, each) for name in names for each in members])
-        for first in range(0, services, RULES_PER_DOCUMENT_MAX):
-            some = names[first : first + RULES_PER_DOCUMENT_MAX]
-            rules = ", ".join(f"{{match: {{path: /{e}/*}}, forward: {e}}}" for e in some)
-            text = f"{{kind: entry, service: gateway, part: p{first}, rules: [{rules}]}}"
-            await store.publish(check_text(text))
+        await _publish_entries(store, names)
         gateway = await site.launch_ours(f"/{names[-1]}/")
 
         async def obeyed(change: Awaitable[object], name: str, port: int) -> float:
@@ -306,5 +377,7 @@ async def changes(bench: Bench) -> list[Result]:
 CASES: tuple[Case, ...] = (
     Case("gateway", throughput),
     Case("gateway-plain", plain_throughput),
+    Case("gateway-parts", parts),
+    Case("gateway-routes", many_routes),
     Case("gateway-changes", changes),
 )

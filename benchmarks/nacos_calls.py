@@ -1,4 +1,4 @@
-"""The cost of calls at the Nacos gRPC port, beside a Nacos server (`--nacos-jar`).
+"""The cost of calls at the Nacos gRPC port, beside r-nacos and a Nacos server (`--nacos-jar`).
 
 Each round uses new names. `benchmarks.company` measures thousands of clients.
 """
@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack
 from typing import NamedTuple
 
 from benchmarks.bench import OURS, Bench, Case
-from benchmarks.company.servers import nacos_server
+from benchmarks.company.servers import RNACOS, nacos_server, rnacos_server
 from benchmarks.contender import HOST, Address, free_port, running
 from benchmarks.cpu import no_full_collections, process_cpu_s
 from benchmarks.load import LoadError
@@ -153,7 +153,11 @@ async def _measure(bench: Bench, servers: dict[str, _Server]) -> list[Result]:
         results.append(
             Result(
                 f"Nacos port, {_WRITERS} connections: {row}",
-                {OURS: ours, _PEER: peer or NotMeasured("name its server with --nacos-jar")},
+                {
+                    OURS: ours,
+                    _PEER: peer or NotMeasured("name its server with --nacos-jar"),
+                    RNACOS: found.get(RNACOS) or NotMeasured("ask for it with --rnacos"),
+                },
                 wanted=f"not behind {_PEER}",
                 met=None if peer is None else ours.value >= peer.value,
             )
@@ -174,10 +178,14 @@ async def nacos_calls(bench: Bench) -> list[Result]:
     async with running(argv, place) as process, AsyncExitStack() as stack:
         await process.until_serving(probe)
         servers = {OURS: _Server((HOST, port), process.pid)}
+        peers = {}
         if bench.nacos_jar is not None:
-            started = nacos_server(bench.place(_PEER), bench.nacos_jar)
+            peers[_PEER] = nacos_server(bench.place(_PEER), bench.nacos_jar)
+        if bench.has_rnacos:
+            peers[RNACOS] = rnacos_server(bench.place(RNACOS))
+        for name, started in peers.items():
             [peer] = (await stack.enter_async_context(started)).servers
-            servers[_PEER] = _Server((HOST, peer.ports["nacos"]), peer.processes()[0].pid)
+            servers[name] = _Server((HOST, peer.ports["nacos"]), peer.processes()[0].pid)
         return await _measure(bench, servers)
 
 

@@ -24,7 +24,15 @@ from benchmarks.company.events import CLIENTS, EVENTS, CompanyRun
 from benchmarks.company.fleet import Fleet
 from benchmarks.company.plan import Company
 from benchmarks.company.real_clients import RealClients
-from benchmarks.company.servers import PROGRAM_ROLES, nacos_server, nacos_version, our_nodes
+from benchmarks.company.servers import (
+    PROGRAM_ROLES,
+    RNACOS,
+    RNACOS_VERSION,
+    nacos_server,
+    nacos_version,
+    our_nodes,
+    rnacos_server,
+)
 from benchmarks.contender import Place, on_cores
 from benchmarks.cpu import no_full_collections
 from benchmarks.report import Result, write_json
@@ -46,10 +54,13 @@ def _arguments() -> argparse.Namespace:
     add("events", nargs="+", choices=EVENTS, metavar="EVENT", help="see below; they may repeat")
     add("--size", type=float, default=1.0, help="1 is 1,000 services and 5,000 clients")
     add("--nodes", type=int, choices=(1, 3), default=1, help="three nodes also have TLS")
+    add("--processes", type=int, default=1, help="of each server; they share its core")
     add("--port", choices=CLIENTS, default="nacos", help="the protocol of the clients")
     add("--arrivals", type=float, default=125.0, help="clients that start in a second")
     add("--watch", type=float, default=65.0, help="seconds to watch for losses after a fault")
-    add("--nacos-jar", type=Path, help="measure this nacos-server.jar of Nacos 2 instead")
+    peer = parser.add_mutually_exclusive_group().add_argument
+    peer("--nacos-jar", type=Path, help="measure this nacos-server.jar of Nacos 2 instead")
+    peer("--rnacos", action="store_true", help="measure r-nacos instead, which cargo builds once")
     add("--real", type=Path, metavar=".compat", help="add the real Nacos clients installed there")
     add("--dir", type=Path, default=Path(".bench"), help="where the run leaves its data and logs")
     add("--json", type=Path, metavar="FILE", help="also write the figures here")
@@ -58,10 +69,13 @@ def _arguments() -> argparse.Namespace:
         parser.error("the smallest --size is 0.01")
     if asked.nodes == 1 and "kill" in asked.events:
         parser.error("the event kill needs --nodes 3")
-    if asked.port != "nacos" and (asked.nacos_jar or {"change", "balance"} & {*asked.events}):
-        parser.error("--nacos-jar and the events change and balance need --port nacos")
-    if asked.nacos_jar and (asked.nodes > 1 or asked.real):
-        parser.error("--nacos-jar runs one standalone server, with modelled clients only")
+    if asked.processes == 1 and "kill-each" in asked.events:
+        parser.error("the event kill-each needs --processes 2 or more")
+    is_peer = asked.nacos_jar or asked.rnacos
+    if asked.port != "nacos" and (is_peer or {"change", "balance"} & {*asked.events}):
+        parser.error("peers and the events change and balance need --port nacos")
+    if is_peer and (asked.nodes > 1 or asked.processes > 1 or asked.real):
+        parser.error("a peer runs as one standalone server, with modelled clients only")
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     fitting = (most - _FILES_SPARED) / _FILES_PER_CLIENT / 5_000
@@ -73,11 +87,13 @@ def _arguments() -> argparse.Namespace:
 async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
     if asked.nacos_jar:
         servers = nacos_server(place, asked.nacos_jar)
+    elif asked.rnacos:
+        servers = rnacos_server(place)
     else:
         flags = ["--telemetry-start=never"]
         if asked.real:
             flags.append(f"--nacos-anonymous-roles={','.join(PROGRAM_ROLES)}")
-        servers = our_nodes(place, asked.nodes, flags)
+        servers = our_nodes(place, asked.nodes, flags, asked.processes)
     started: list[asyncio.Task[None]] = []
     async with servers as installation, asyncio.TaskGroup() as tasks:
 
@@ -113,9 +129,13 @@ def main() -> int:
     with on_cores(cores[-1:]), no_full_collections():
         run = uvloop.run(_play(asked, Place(directory, cores[:1], cores[-1:])))
     if asked.json is not None:
-        name = "Nacos" if asked.nacos_jar else OURS
+        name, versions = OURS, []
+        if asked.nacos_jar:
+            name, versions = "Nacos", [nacos_version(asked.nacos_jar)]
+        elif asked.rnacos:
+            name, versions = RNACOS, [f"{RNACOS} {RNACOS_VERSION}"]
         rows = [Result(what, {name: figure}) for what, figure in run.figures.items()]
-        write_json(rows, [nacos_version(asked.nacos_jar)] if asked.nacos_jar else [], asked.json)
+        write_json(rows, versions, asked.json)
     return int(any(each.losses for each in run.results))
 
 

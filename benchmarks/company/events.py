@@ -221,6 +221,18 @@ class CompanyRun:
         victim.start()
         await self._installation.until_whole()
 
+    async def kill_each(self) -> None:
+        """The first server's processes are killed in turn, and its supervisor restarts them."""
+        for number in reversed(range(self._installation.processes)):
+            if (victim := self._installation.servers[0].node_process(number)) is None:
+                raise LoadError(f"process {number} does not listen")
+            async with self._measured(f"process {number} is killed", self._watch_s):
+                victim.kill()
+                # The kernel needs a moment to close thousands of connections.
+                await asyncio.sleep(1.0)
+                await self._until_served()
+            await self._installation.until_whole()
+
     async def rolling(self) -> None:
         """The nodes restart in turn, each as soon as all copies are in sync."""
         async with self._measured("rolling restart", self._watch_s) as notes:
@@ -257,6 +269,7 @@ EVENTS: dict[str, Callable[[CompanyRun], Coroutine[None, None, None]]] = {
     "restart": CompanyRun.restart,
     "half-core": CompanyRun.half_core,
     "kill": CompanyRun.kill,
+    "kill-each": CompanyRun.kill_each,
     "rolling": CompanyRun.rolling,
     "balance": CompanyRun.balance,
 }

@@ -1,16 +1,17 @@
-"""The servers that the company uses: our nodes, or a Nacos server for comparison."""
+"""The servers that the company uses: our nodes, or Nacos or r-nacos for comparison."""
 
 import asyncio
 import json
 import os
 import re
+import shutil
 import signal
 import subprocess
 import sys
 import time
 import zipfile
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -20,13 +21,19 @@ import ssgovern
 from benchmarks import security
 from benchmarks.company.plan import NAMESPACES, Company
 from benchmarks.contender import HOST, Place, StartError, dying_with_us, free_port, on_cores
+from benchmarks.load import LoadError
 from benchmarks.nacos_cases import port_pair
 from benchmarks.nodes import is_whole
+from benchmarks.peers.nacos import NacosConnection
 from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.sdk.client.values import ClusterStatus
+from ssgovern.server.node.config.processes import PORT_STEP
 
 COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
 PROGRAM_ROLES = ("registrar", "config-reader")
+RNACOS, RNACOS_VERSION = "r-nacos", "0.8.8"
+_RNACOS_ROOT = Path(__file__).resolve().parents[2] / ".bench" / f"rnacos-{RNACOS_VERSION}"
 _WAIT_S_MAX = 600.0
 
 
@@ -80,6 +87,15 @@ class ServerProcess:
         parent = psutil.Process(self._process.pid)
         return [parent, *parent.children(recursive=True)]
 
+    def node_process(self, number: int) -> psutil.Process | None:
+        """Return the process that has this number under `--processes`, if it listens."""
+        port = self.ports["listen"] + PORT_STEP * number
+        for process in self.processes():
+            with suppress(psutil.NoSuchProcess):
+                if any(each.laddr.port == port for each in process.net_connections("tcp")):
+                    return process
+        return None
+
     def cpu_s(self) -> float:
         """Return the CPU time of all the server's runs, including children that have ended."""
         total_s = self._ended_cpu_s
@@ -98,6 +114,8 @@ class Installation:
     admin_token: str = ""
     """Empty for a Nacos server, which runs without access control."""
     ca: Path | None = None
+    processes: int = 1
+    """The nodes of each server."""
     password: str = field(default_factory=lambda: os.urandom(16).hex())
     """The password of each team's user."""
     program_token: str = ""
@@ -138,10 +156,13 @@ class Installation:
         """Wait until every server is open, and every copy of every shard is in sync."""
         for server in self.servers:
             await server.until_open()
-        if len(self.servers) > 1:
+        if len(self.servers) * self.processes > 1:
             async with self.connect() as registry, asyncio.timeout(_WAIT_S_MAX):
-                while not is_whole(await registry.cluster_status()):
+                while not self._is_whole(await registry.cluster_status()):
                     await asyncio.sleep(0.5)
+
+    def _is_whole(self, status: ClusterStatus) -> bool:
+        return len(status.nodes) == len(self.servers) * self.processes and is_whole(status)
 
     async def add_users(self, company: Company) -> None:
         """Add one user for each team's programs, and a token."""
@@ -179,11 +200,16 @@ async def _running(installation: Installation) -> AsyncIterator[Installation]:
 
 @asynccontextmanager
 async def our_nodes(
-    place: Place, count: int, flags: Sequence[str] = ()
+    place: Place, count: int, flags: Sequence[str] = (), processes: int = 1
 ) -> AsyncIterator[Installation]:
     """Run one node with access control, or a cluster that also has TLS."""
     names = ("listen", "http", "eureka", "consul", "zookeeper")
     ports = [{"nacos": port_pair(), **{e: free_port() for e in names}} for _ in range(count)]
+    if processes > 1:
+        flags = [*flags, f"--processes={processes}"]
+        for each in ports:
+            each["listen"] = free_port(PORT_STEP * processes)
+            each["http"] = each["listen"] + 1
     with security.secured(place.directory / "keys"):
         papers = security.papers()
         assert papers is not None, "`secured` provides them"
@@ -198,7 +224,9 @@ async def our_nodes(
             argv += [f"--node-name=node-{number}", *(f"--{e}-port={n}" for e, n in own.items())]
             servers.append(ServerProcess(argv, place.member(number), own))
         ca = papers.ca if count > 1 else None
-        async with _running(Installation(place.directory, servers, papers.token, ca)) as running:
+        async with _running(
+            Installation(place.directory, servers, papers.token, ca, processes)
+        ) as running:
             yield running
 
 
@@ -221,6 +249,43 @@ async def nacos_server(place: Place, jar: Path) -> AsyncIterator[Installation]:
             while "Nacos started successfully" not in server.log.read_text(errors="replace"):
                 await asyncio.sleep(0.5)
         yield running
+
+
+def build_rnacos() -> Path:
+    """Return r-nacos, and build it from its crate if necessary. Raises FileNotFoundError."""
+    if not (program := _RNACOS_ROOT / "bin" / "rnacos").exists():
+        if shutil.which("cargo") is None:
+            raise FileNotFoundError("r-nacos is built with cargo, which is not installed")
+        install = ["cargo", "install", "--locked", f"rnacos@{RNACOS_VERSION}"]
+        subprocess.run([*install, "--root", _RNACOS_ROOT], check=True)
+    return program
+
+
+@asynccontextmanager
+async def rnacos_server(place: Place) -> AsyncIterator[Installation]:
+    """Run r-nacos with one worker, without its console and without access control."""
+    port = port_pair()
+    settings = {"SDK_HOST": HOST, "HTTP_PORT": port, "HTTP_CONSOLE_PORT": 0, "HTTP_WORKERS": 1}
+    variables = [f"RNACOS_{name}={value}" for name, value in settings.items()]
+    # By default it logs every request, which the other servers do not.
+    argv = ["env", "RUST_LOG=warn", "RNACOS_DATA_DIR=data", *variables, str(build_rnacos())]
+    server = ServerProcess(argv, place.member(1), {"nacos": port})
+    async with _running(Installation(place.directory, [server])) as running:
+        # Until it has elected itself, it acknowledges writes without storing them.
+        async with asyncio.timeout(_WAIT_S_MAX):
+            while not await _accepts_writes(port):
+                await asyncio.sleep(0.5)
+        yield running
+
+
+async def _accepts_writes(port: int) -> bool:
+    try:
+        with closing(await NacosConnection.open((HOST, port), b"config")) as connection:
+            await connection.publish(b"ready", b"yes")
+            await connection.read(b"ready")
+    except LoadError:
+        return False
+    return True
 
 
 def nacos_version(jar: Path) -> str:

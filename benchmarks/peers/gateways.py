@@ -56,18 +56,33 @@ def _nginx(port: int, upstream: int) -> Launch:
         }} }}""")
 
 
+def _step(kind: str, **fields: object) -> dict[str, object]:
+    return {"name": kind, "typed_config": {"@type": _TYPE + kind, **fields}}
+
+
+KEY_FILTER = _step(
+    "http.api_key_auth.v3.ApiKeyAuth",
+    credentials=[{"key": KEY, "client": "partner"}],
+    key_sources=[{"header": "x-api-key"}],
+    forwarding={"header": "consumer", "hide_credentials": True},
+)
+
+
+def envoy_with(bootstrap: object) -> Launch:
+    """Return Envoy with one worker."""
+    argv = [str(find_envoy(None).path), "-c", "envoy.json", "--concurrency", "1"]
+    return Launch([*argv, "--disable-hot-restart"], {"envoy.json": json.dumps(bootstrap)})
+
+
 def envoy_by_hand(port: int, upstream: int, *, is_plain: bool = False) -> Launch:
     """Return Envoy with one route; if `is_plain`, without the key and the limit."""
 
     def at(number: int) -> object:
         return {"socket_address": {"address": "127.0.0.1", "port_value": number}}
 
-    def step(kind: str, **fields: object) -> object:
-        return {"name": kind, "typed_config": {"@type": _TYPE + kind, **fields}}
-
     always = {"runtime_key": "always", "default_value": {"numerator": 100}}
     route = {"match": {"prefix": "/api/"}, "route": {"cluster": "orders", "prefix_rewrite": "/"}}
-    manager = step(
+    manager = _step(
         "network.http_connection_manager.v3.HttpConnectionManager",
         stat_prefix="http",
         use_remote_address=True,
@@ -75,20 +90,15 @@ def envoy_by_hand(port: int, upstream: int, *, is_plain: bool = False) -> Launch
         merge_slashes=True,
         route_config={"virtual_hosts": [{"name": "all", "domains": ["*"], "routes": [route]}]},
         http_filters=[
-            step(
-                "http.api_key_auth.v3.ApiKeyAuth",
-                credentials=[{"key": KEY, "client": "partner"}],
-                key_sources=[{"header": "x-api-key"}],
-                forwarding={"header": "consumer", "hide_credentials": True},
-            ),
-            step(
+            KEY_FILTER,
+            _step(
                 "http.local_ratelimit.v3.LocalRateLimit",
                 stat_prefix="limit",
                 token_bucket={"max_tokens": RATE, "tokens_per_fill": RATE, "fill_interval": "1s"},
                 filter_enabled=always,
                 filter_enforced=always,
             ),
-            step("http.router.v3.Router"),
+            _step("http.router.v3.Router"),
         ][-1 if is_plain else 0 :],
     )
     members = [{"lb_endpoints": [{"endpoint": {"address": at(upstream)}}]}]
@@ -98,9 +108,7 @@ def envoy_by_hand(port: int, upstream: int, *, is_plain: bool = False) -> Launch
             {"name": "orders", "load_assignment": {"cluster_name": "orders", "endpoints": members}}
         ],
     }
-    argv = [str(find_envoy(None).path), "-c", "envoy.json", "--concurrency", "1"]
-    files = {"envoy.json": json.dumps({"static_resources": resources})}
-    return Launch([*argv, "--disable-hot-restart"], files)
+    return envoy_with({"static_resources": resources})
 
 
 def _traefik(port: int, upstream: int) -> Launch:

@@ -21,6 +21,8 @@ from ssgovern.wire.handmade import varint
 JAVA_WAITS_S = 3.0
 """The Java client's timeout for a call, and for the first answer on a new connection."""
 _CHECK_S = _SETUP_S = 5.0
+_BLIND_S = 0.1
+"""The Java client's pause after its setup, at a server that does not acknowledge setups."""
 _DEAD_S = _CHECK_S + 4 * JAVA_WAITS_S
 """The Java client reconnects after four health checks without a response."""
 _HEAD = struct.Struct(">IBI")
@@ -85,6 +87,7 @@ class NacosConnection(asyncio.Protocol):
         self._calls: dict[int, tuple[asyncio.Future[bytes], bytearray]] = {}
         self._input = self._pushed = b""
         self._active_s = 0.0
+        self._negotiates = True
 
     @classmethod
     async def open(
@@ -100,10 +103,11 @@ class NacosConnection(asyncio.Protocol):
     async def check(self) -> None:
         """Send the first request. A failure closes the connection."""
         try:
-            await self.call(b"ServerCheckRequest", b'"module":"internal"')
+            response = await self.call(b"ServerCheckRequest", b'"module":"internal"')
         except BaseException:
             self.close()
             raise
+        self._negotiates = b'"supportAbilityNegotiation":true' in response
 
     async def set_up(self, module: bytes, app: bytes = b"bench") -> None:
         """Open the stream of pushes. A failure closes the connection."""
@@ -112,7 +116,7 @@ class NacosConnection(asyncio.Protocol):
         self._write(head + frame(DATA, 0, _PUSH_STREAM, setup))
         try:
             async with asyncio.timeout(_SETUP_S):
-                await self._is_set_up.wait()
+                await (self._is_set_up.wait() if self._negotiates else asyncio.sleep(_BLIND_S))
         except BaseException:
             self.close()
             raise
