@@ -286,6 +286,10 @@ def test_a_connection_is_not_pushed_a_list_that_it_has(
     async def body(served: Served) -> None:
         async with connected(served.ports["nacos"], version) as client:
             await client.register("orders", 1001)
+            # A subscription that has to wait for its list always gets a push.
+            await client.ok("SubscribeServiceRequest", serviceName="unloaded", subscribe=True)
+            await client.until_pushed([])
+            await client.ok("ServiceQueryRequest", serviceName="orders")
             for expected in (pushes, 0):
                 await client.ok("SubscribeServiceRequest", serviceName="orders", subscribe=True)
                 for _ in range(expected):

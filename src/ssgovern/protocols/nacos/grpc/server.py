@@ -296,6 +296,7 @@ class GrpcConnection(TcpConnection):
 
     def handle(self, data: bytes) -> None:
         """Handle bytes that the client sent."""
+        # Pushes that these requests cause leave with their responses.
         self._will_flush = True
         try:
             for call, message in self._http2.receive(data):

@@ -55,7 +55,10 @@ class NacosSession:
         self.may_reconnect_twice = self.is_python and version >= (3, 2)
         """Whether both a broken stream and a failed health check start a reconnection."""
         self.applies_responses = client_version.startswith("Nacos-Go-Client") and version >= (2, 1)
-        """Whether it also uses the list in the response to a subscription that it repeats."""
+        """Whether it uses the list in a subscription's response even after a reconnection.
+
+        The clients for Java and Python then ignore the response, and wait for a push.
+        """
         self.client = client
         self.attention = Attention()
         self.is_open = True

@@ -122,7 +122,7 @@ class NacosSubscriptions:
         followed = await self._context.service_cache.follow(selection.service.key)
         # Check again, because the right may have been revoked during the wait.
         self._context.check_read(caller, selection.service.key)
-        return self._add(session, caller, selection, followed, threshold)
+        return self._add(session, caller, selection, followed, threshold, is_prompt=False)
 
     def maybe_subscribe(
         self, session: NacosSession, caller: Caller, selection: ServiceSelection
@@ -137,7 +137,7 @@ class NacosSubscriptions:
             or key.service.startswith(PROVIDERS_PREFIX)
         ):
             return None
-        return self._add(session, caller, selection, followed, None)
+        return self._add(session, caller, selection, followed, None, is_prompt=True)
 
     def _add(
         self,
@@ -146,6 +146,8 @@ class NacosSubscriptions:
         selection: ServiceSelection,
         followed: CachedServices,
         threshold: float | None,
+        *,
+        is_prompt: bool,
     ) -> bytes:
         copy, dubbo = followed.copy_of(selection.service.key), self._naming.dubbo
         now = self._context.service_cache.clock.now()
@@ -165,9 +167,10 @@ class NacosSubscriptions:
             # This makes the selection follow its threshold.
             self._make_due(selection)
         is_current = hosts == selected.pushed
-        has_list = is_current and (session.applies_responses or session in selected.sessions)
+        # A client may have timed out during a wait, and the Go client then never asks again.
+        uses_response = session.applies_responses and is_prompt
+        has_list = is_current and (uses_response or session in selected.sessions)
         selected.sessions[session] = None
-        # Other clients ignore the response when they subscribe again after reconnecting.
         if has_list:
             return member
         if is_current and session.is_java:
