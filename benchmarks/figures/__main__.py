@@ -17,9 +17,10 @@ import time
 from pathlib import Path
 
 from benchmarks import interpreter
+from benchmarks.company.servers import build_rnacos
 from benchmarks.cpu import describe_machine
 from benchmarks.figures.documents import PLAN, RESULT, ROOT, rendered
-from benchmarks.figures.tables import Figures, MissingFigureError, StoredRun, figures_of
+from benchmarks.figures.tables import Figures, MissingFigureError, StoredRun, figures_of, with_later
 from ssgovern.version import __version__
 
 _PACKAGES = {
@@ -64,13 +65,17 @@ def _run_step(name: str, jar: Path, folder: Path, run: StoredRun) -> None:
     run["steps"][name] = measured
 
 
-def _measure(jar: Path) -> StoredRun:
+def _measure(jar: Path, steps: list[str]) -> StoredRun:
     if missing := [package for program, package in _PACKAGES.items() if not shutil.which(program)]:
         sys.exit(f"Install the peers first: apt-get install {' '.join(missing)}")
     if not _VICTORIALOGS.exists():
         sys.exit(f"Build VictoriaLogs first: {sys.executable} tests/compat/install_telemetry.py")
     if _git("status", "--porcelain", "--", "src", "benchmarks"):
         sys.exit("Commit src/ and benchmarks/ first, because the result names its commit.")
+    try:
+        build_rnacos()
+    except FileNotFoundError as error:
+        sys.exit(f"Install Rust first: {error}")
     machine = describe_machine(len(os.sched_getaffinity(0)))
     run = StoredRun(
         version=__version__,
@@ -83,13 +88,13 @@ def _measure(jar: Path) -> StoredRun:
     folder = ROOT / ".bench" / "figures" / run["commit"]
     folder.mkdir(parents=True, exist_ok=True)
     failures, begun_s = [], time.monotonic()
-    for number, name in enumerate(PLAN["steps"], 1):
+    for number, name in enumerate(steps, 1):
         try:
             _run_step(name, jar, folder, run)
         except MissingFigureError as error:
             failures.append(str(error))
         minutes = (time.monotonic() - begun_s) / 60
-        print(f"==> figures: step {number} of {len(PLAN['steps'])} after {minutes:.0f} min")
+        print(f"==> figures: step {number} of {len(steps)} after {minutes:.0f} min")
     if failures:
         sys.exit("\n".join(["Nothing is stored. Run the command again to repeat:", *failures]))
     return run
@@ -108,11 +113,20 @@ def main() -> None:
     choice.add_argument(
         "--stored", action="store_true", help="only write the tables, from the stored result"
     )
+    parser.add_argument(
+        "--steps",
+        nargs="+",
+        choices=PLAN["steps"],
+        metavar="STEP",
+        help="measure only these steps of rows.toml, and keep the others' stored figures",
+    )
     asked = parser.parse_args()
     if not asked.stored:
         if not asked.nacos_jar.is_file():
             parser.error(f"--nacos-jar: {asked.nacos_jar} is no file")
-        run = _measure(asked.nacos_jar.resolve())
+        run = _measure(asked.nacos_jar.resolve(), asked.steps or [*PLAN["steps"]])
+        if asked.steps:
+            run = with_later(json.loads(RESULT.read_text("utf-8")), run)
         RESULT.write_text(json.dumps(run, indent=1, ensure_ascii=False) + "\n", "utf-8")
     for path, text in rendered(json.loads(RESULT.read_text("utf-8"))).items():
         path.write_text(text, "utf-8")

@@ -41,6 +41,8 @@ class StoredRun(TypedDict):
     versions: list[str]
     steps: dict[str, dict[str, Figures]]
     """For each step, its figures by their title."""
+    later: NotRequired[list["StoredRun"]]
+    """Runs of single steps, whose figures replace those of this run."""
 
 
 class MissingFigureError(LookupError):
@@ -55,6 +57,12 @@ _ORIGIN = {
     " machine was {machine}. The peers were {peers}.",
     "zh": "这些数字来自 {date} 对版本 {version}（提交 {commit}）的一次运行。机器为 {machine}。"
     "对比对象为 {peers}。",
+}
+_LATER = {
+    "en": "The steps {names} are from a later run, of commit {commit} on {date}. Its machine was"
+    " {machine}, so do not compare their absolute figures with those of other steps.",
+    "zh": "步骤 {names} 来自 {date} 对提交 {commit} 的另一次运行。那次的机器为 {machine}，"
+    "因此不要把它们的绝对数字与其他步骤相比。",
 }
 _LEVEL_FACTOR_MAX = 1.1
 """One run cannot show who is ahead if the figures are closer than this."""
@@ -84,7 +92,8 @@ def _standing(ours: float, theirs: float, unit: Unit) -> Literal["ahead", "behin
 
 
 def _cells(row: Row, run: StoredRun, language: Language) -> str:
-    (_, ours), *peers = figures_of(row, run["steps"][row["step"]]).items()
+    steps = {k: v for each in (run, *run.get("later", ())) for k, v in each["steps"].items()}
+    (_, ours), *peers = figures_of(row, steps.get(row["step"], {})).items()
     compared = []
     for name, theirs in peers:
         ratio = f" ({ours[0] / theirs[0]:.2f} ×)" if ours[0] and theirs[0] else ""
@@ -104,6 +113,9 @@ def page_table(groups: list[Group], run: StoredRun, language: Language) -> Itera
             yield f"| {row[language]} | {_cells(row, run, language)} | `{row['step']}` |"
     yield ""
     yield _ORIGIN[language].format(**run, peers=", ".join(run["versions"]))
+    for later in run.get("later", ()):
+        yield ""
+        yield _LATER[language].format(**later, names=", ".join(f"`{e}`" for e in later["steps"]))
 
 
 def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Iterator[str]:
@@ -113,6 +125,16 @@ def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Ite
     yield "|---|---:|---|"
     for row in (row for group in groups for row in group["row"] if "readme" in row):
         yield f"| {row['readme'][language]} | {_cells(row, run, language)} |"
+
+
+def with_later(run: StoredRun, newest: StoredRun) -> StoredRun:
+    """Return a run with some steps measured again. Each step keeps only its newest figures."""
+    runs = [each.copy() for each in (run, *run.get("later", ()))]
+    for each in runs:
+        each["steps"] = {k: v for k, v in each["steps"].items() if k not in newest["steps"]}
+    first, *later = runs
+    first["later"] = [each for each in (*later, newest) if each["steps"]]
+    return first
 
 
 def with_table(document: str, lines: Iterator[str]) -> str:

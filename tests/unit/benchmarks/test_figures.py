@@ -51,3 +51,20 @@ def test_a_missing_or_ambiguous_figure_is_an_error(titles: list[str], reason: st
     """A row is never published without its peer, or from the wrong result."""
     with pytest.raises(tables.MissingFigureError, match=reason):
         tables.figures_of(ROW, {title: {"ss-govern": (1.0, "/s")} for title in titles})
+
+
+def test_a_step_that_is_measured_again_names_its_own_run() -> None:
+    """The table has its newest figure, and no longer names a run without any figure."""
+
+    def run_of(commit: str, ours: float) -> tables.StoredRun:
+        figures: tables.Figures = {"etcd": (100.0, "/s"), "ss-govern": (ours, "/s")}
+        steps = {"s": {"a: rate": figures}}
+        return tables.StoredRun(
+            version="1", commit=commit, date="d", machine="m", versions=[], steps=steps
+        )
+
+    run = tables.with_later(tables.with_later(run_of("a", 1), run_of("b", 2)), run_of("c", 300))
+    text = "\n".join(tables.page_table([tables.Group(en="G", zh="组", row=[ROW])], run, "en"))
+    assert "(3.00 ×)" in text
+    assert "`s` are from a later run, of commit c" in text
+    assert "commit b" not in text
