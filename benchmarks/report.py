@@ -91,7 +91,7 @@ def humane(value: float, unit: Unit) -> str:
         case "share":
             return f"{value * 100:.1f} %"
         case "":
-            return f"{value:,.4g}"
+            return f"{value:,.0f}" if abs(value) >= 1000 else f"{value:.4g}"
 
 
 def text(report: Report) -> str:
