@@ -46,6 +46,11 @@ class Place:
         assert done.returncode == 0, done.stdout + done.stderr
         return done.stdout + done.stderr
 
+    def read_at_nacos(self, name: str) -> None:
+        """Poll until the port lists an instance; a client with an empty list is no caller yet."""
+        url = f"http://127.0.0.1:{self.nacos_port}/nacos/v1/ns/instance/list?serviceName={name}"
+        wait_until(lambda: self.http.get(url).raise_for_status().json()["hosts"])
+
     def rollout(self, service: str, group: str = "default") -> Any:
         path = f"api/v1/namespaces/default/services/{group}/{service}/rollout"
         return self.http.get(f"http://127.0.0.1:{self.http_port}/{path}").raise_for_status().json()
@@ -77,8 +82,7 @@ def test_dubbo_is_said_to_ignore_only_the_rules_that_it_cannot_receive(
     """Regression: the warning said that Dubbo ignores the percentages, which 3.3 obeys."""
     metadata = {"dubbo.metadata.revision": "1"}
     place.registry.register(service, host="127.0.0.1", port=1, version="v1", metadata=metadata)
-    nacos = f"http://127.0.0.1:{place.nacos_port}/nacos/v1"
-    place.http.get(f"{nacos}/ns/instance/list?serviceName={service}").raise_for_status()
+    place.read_at_nacos(service)
     said = place.run(f"rollout start {service} --to v2 {options}")
     assert ("Dubbo consumers (port nacos) follow the steps" in said) == (not options), said
     assert ("these callers ignore" in said) == bool(options), said
@@ -92,8 +96,7 @@ def test_spring_cloud_and_dubbo_in_one_process_are_one_instance(
     register = partial(place.registry.register, service, group="shop", host="127.0.0.1")
     register(port=1, version="v1")
     register(port=2, metadata={"dubbo.endpoints": "[]", "application.version": version})
-    nacos = f"http://127.0.0.1:{place.nacos_port}/nacos/v1"
-    place.http.get(f"{nacos}/ns/instance/list?serviceName=shop@@{service}").raise_for_status()
+    place.read_at_nacos(f"shop@@{service}")
     said = place.run(f"rollout start {service} --to v2 -g shop")
     assert ("Dubbo consumers (port nacos) follow the steps" in said) == bool(version), said
     rollout = place.rollout(service, "shop")
