@@ -1,4 +1,4 @@
-"""The steps of the upgrade guide, on a serving cluster of 0.4.1.dev0 and of 0.5.0."""
+"""The steps of the upgrade guide, on a serving cluster of 0.4.1.dev0, 0.5.0 and 0.6.0."""
 
 from __future__ import annotations
 
@@ -140,7 +140,7 @@ class System:
         return sorted(each["port"] for each in listed)
 
 
-@pytest.fixture(params=["7", "7-0.5.0"])
+@pytest.fixture(params=["7", "7-0.5.0", "7-0.6.0"])
 def system(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[System]:
     with ExitStack() as stack:
         yield System(tmp_path, stack, request.param)

@@ -1,7 +1,7 @@
-"""Programs, scripts, rule files and dashboards that were written for 0.5.0 keep working.
+"""Programs, scripts, rule files and dashboards that were written for a release keep working.
 
-The folder holds the source of that release (c3fb523f), and the rule documents of its manual and
-examples, each with the canonical form that it computed.
+The folders of 0.5.0 (c3fb523f) and 0.6.0 (09809db6) hold the source of the release, and the rule
+documents of its manual and examples, each with the canonical form that it computed.
 """
 
 from __future__ import annotations
@@ -22,12 +22,16 @@ from support.waiting import wait_until
 from ssgovern.capabilities.rules.checking.documents import check_text
 
 ROOT = Path(__file__).resolve().parents[3]
-RELEASE = ROOT / "tests/formats/7-0.5.0"
+
+
+@pytest.fixture(scope="module", params=["7-0.5.0", "7-0.6.0"])
+def release(request: pytest.FixtureRequest) -> Path:
+    return ROOT / "tests/formats" / request.param
 
 
 @pytest.fixture(scope="module")
-def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    extract(RELEASE / "source.tar.xz", folder := tmp_path_factory.mktemp("released"))
+def released(release: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    extract(release / "source.tar.xz", folder := tmp_path_factory.mktemp("released"))
     return folder / "src"
 
 
@@ -53,9 +57,10 @@ def metric_types(source: Path, data_dir: Path) -> set[str]:
         node.kill()
 
 
-def test_no_public_name_is_gone(released: Path) -> None:
+def test_no_public_name_is_gone(release: Path, released: Path) -> None:
     """Exports, arguments, commands, flags, routes, fields of bodies and settings all remain."""
-    assert public_names(released) - public_names(ROOT / "src") == {"version 0.5.0"}
+    version = release.name.partition("-")[2]
+    assert public_names(released) - public_names(ROOT / "src") == {f"version {version}"}
 
 
 def test_no_metric_of_a_node_is_gone(released: Path, tmp_path: Path) -> None:
@@ -65,9 +70,9 @@ def test_no_metric_of_a_node_is_gone(released: Path, tmp_path: Path) -> None:
     assert earlier <= metric_types(ROOT / "src", tmp_path / "current")
 
 
-def test_the_released_rule_files_keep_their_meaning() -> None:
+def test_the_released_rule_files_keep_their_meaning(release: Path) -> None:
     """Each document is still accepted, and clients receive it in the same form."""
-    documents = [*map(json.loads, (RELEASE / "rules.jsonl").read_bytes().splitlines())]
+    documents = [*map(json.loads, (release / "rules.jsonl").read_bytes().splitlines())]
     assert documents
     for each in documents:
         assert json.loads(check_text(each["text"]).canonical) == each["canonical"]
