@@ -79,5 +79,7 @@ func main() {
 	must(naming.DeregisterInstance(vo.DeregisterInstanceParam{
 		ServiceName: service, GroupName: group, Ip: host, Port: port, Ephemeral: true,
 	}))
+	// Callers get the new list only after the deregistration has returned.
+	time.Sleep(2 * time.Second)
 	must(0, server.Shutdown(context.Background()))
 }

@@ -66,6 +66,8 @@ async def main():
     await naming.register_instance(nacos.RegisterInstanceParam(**own))
     await stop.wait()
     await naming.deregister_instance(nacos.DeregisterInstanceParam(**own))
+    # Callers get the new list only after the deregistration has returned.
+    await asyncio.sleep(2)
     await runner.cleanup()
 
 
