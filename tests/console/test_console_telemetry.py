@@ -117,7 +117,7 @@ def test_the_slow_service_is_two_clicks_away(page: Page, shot: Callable[[Page, s
     expect(page.locator(".tm-node.slow")).to_have_attribute("data-name", "payments")
     expect(page.locator(".tm-node.failing")).to_have_attribute("data-name", "stock")
     expect(page.locator(".tm-edge.dotted")).to_have_attribute("data-to", "mail")
-    expect(page.locator(".tm-node[data-name=mail]")).to_contain_text("not measured")
+    expect(page.locator(".tm-node[data-name=mail]")).to_contain_text("no calls counted")
     shot(page, "topology")
     is_legible(page)
     page.locator("#tm-slowest a").first.click()

@@ -84,7 +84,7 @@ _TEXTS = {
     "zoom_out": Text("Zoom out", "缩小"),
     "zoom_fit": Text("Fit", "适应"),
     "outside": Text("unknown callers", "未知调用方"),
-    "is_unmeasured": Text("not measured", "未统计"),
+    "is_unmeasured": Text("no calls counted", "未统计到调用"),
     "legend_dotted": Text("subscribed, no calls counted", "已订阅，未统计到调用"),
     "unmeasured_edge": Text(
         "subscribed, not measured: the caller uses --xds, or reports no calls",
