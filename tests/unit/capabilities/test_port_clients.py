@@ -20,6 +20,7 @@ from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.port_clients import PortClients, SeenClient
+from ssgovern.server.api.foreign.tickets import LIFE_MS
 from ssgovern.wire.pb.clients_pb2 import PortClient
 
 
@@ -110,6 +111,17 @@ def test_a_silent_http_client_leaves_the_list() -> None:
     table.note(first)
     now_s = limits.PORT_CLIENT_KEPT_MS / 1000 + 1
     assert [each for each, _ in table.listed()] == [first]
+
+
+def test_a_plain_login_is_listed_as_long_as_its_ticket_lasts() -> None:
+    """A client logs in again only shortly before that."""
+    now_s = 0.0
+    table = PortClients(lambda: now_s)
+    table.note_plain_login(Caller(None, "a"))
+    now_s = LIFE_MS / 1000 - 1
+    assert [each.caller.address for each, _ in table.listed()] == ["a"]
+    now_s += 2
+    assert not list(table.listed())
 
 
 def test_the_weakest_come_first() -> None:

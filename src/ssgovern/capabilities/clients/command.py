@@ -17,8 +17,9 @@ Examples:
   ss-govern clients                       all applications, the weakest first
   ss-govern clients orders                one application, address, user or protocol
   ss-govern clients --weak --json         with all addresses
-An HTTP client stays listed for 15 minutes after its last request. Clients state their own names,
-versions and addresses. The exit code is 1 if the list may be incomplete.
+An HTTP client stays listed for 15 minutes after its last request. With accept_plain, a Nacos login
+without TLS stays for five hours. Clients state their own names, versions and addresses. The exit
+code is 1 if the list may be incomplete.
 """
 _COLUMNS = ("PROTOCOL", "APPLICATION", "VERSION", "ADDRESS", "USER", "TLS", "SEEN", "TO TIGHTEN")
 

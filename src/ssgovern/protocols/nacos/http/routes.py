@@ -266,6 +266,8 @@ async def _log_in(parts: NacosParts, request: Request) -> Response:
     address, is_tls = request.address, request.is_tls
     ticket = await context.callers.log_in(user, password, address, ttl_s * 1000, is_tls=is_tls)
     caller = context.callers.by_token(ticket, address, is_tls=is_tls)
+    if context.callers.has_plain_beside_tls and not is_tls:
+        context.clients.note_plain_login(caller)
     principal = caller.principal
     if ticket == NO_LOGIN:
         ttl_s = _OPEN_TICKET_S

@@ -104,7 +104,7 @@ class Callers:
         self._tickets = tickets
         self._runtime = runtime
         self._anonymous_roles = anonymous_roles
-        self._has_plain_beside_tls = has_plain_beside_tls
+        self.has_plain_beside_tls = has_plain_beside_tls
         self._is_open = ANONYMOUS_OF_NACOS in anonymous_roles.split(",")
         """Whether the port replaces a Nacos without logins, whose clients may send any."""
         self.holder_of_old_token: Callable[[str], TicketHolder | None] = lambda _token: None
@@ -168,7 +168,7 @@ class Callers:
         return principal
 
     def _caller(self, principal: Principal | None, address: str, *, is_tls: bool) -> Caller:
-        if is_tls or not self._has_plain_beside_tls:
+        if is_tls or not self.has_plain_beside_tls:
             return Caller(principal, address)
         if principal is None:
             raise UnauthenticatedError(

@@ -12,6 +12,7 @@ from support.certificates import Papers
 from support.foreign import ADMIN, GUARDED, Served, with_protocols
 from support.nacos_clients import connected, with_nacos
 
+from ssgovern.capabilities.clients.listing import list_clients
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.transport.plain_or_tls import PlainOrTls
 from ssgovern.transport.tls import TlsListener
@@ -49,6 +50,25 @@ def test_both_nacos_ports_take_both_kinds_and_only_tls_is_an_admin(tmp_path: Pat
                     async with connected(port, token=ADMIN.text, credentials=credentials) as client:
                         said = await client.ask("ConfigPublishRequest", **fields)
                         assert (said.get("errorCode") or 200) == wanted
+
+    with_nacos(tmp_path, body, {**GUARDED, **_tls(papers, "nacos")})
+
+
+def test_a_plain_login_is_listed_although_the_connection_has_tls(tmp_path: Path) -> None:
+    """Regression: `clients --weak` was empty while Dubbo sent its token in clear."""
+    papers = Papers(tmp_path / "tls")
+
+    async def body(served: Served) -> None:
+        port, form = served.ports["nacos"], {"username": "x", "password": ADMIN.text}
+        secure = grpc.ssl_channel_credentials(papers.ca.read_bytes())
+        async with _client(papers) as http:
+            for scheme, expected in (("https", []), ("http", [("(login)", ("no_tls",))])):
+                url = f"{scheme}://127.0.0.1:{port}/nacos/v1/auth/login"
+                ticket = (await http.post(url, data=form)).json()["accessToken"]
+                async with connected(port, token=ticket, credentials=secure) as client:
+                    await client.register("orders", 8080)
+                    groups = (await list_clients(served.node.cluster_client, 30.0)).groups
+                assert [(e.version, e.weaknesses) for e in groups if e.weaknesses] == expected
 
     with_nacos(tmp_path, body, {**GUARDED, **_tls(papers, "nacos")})
 
