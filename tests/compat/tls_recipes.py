@@ -93,13 +93,11 @@ def _ours() -> Iterator[Recipe]:
 
 
 def _nacos() -> Iterator[Recipe]:
-    options = quoted(_NACOS, "rpc.tls.enable")
-    keys = re.findall(r"config\.(\w+)-key=(.*)", quoted(_NACOS, "config.access-key"))
-    settings = " ".join(f"{name}Key={value}" for name, value in keys)
+    options = "\n".join(quoted(_NACOS, each) for each in ("spas_accessKey", "rpc.tls.enable"))
     store = quoted(_TLS, "keytool")
     for release in NACOS:
         if release >= "2":
-            commands, arguments = options, f"config serverAddr=node1:8848 {settings}"
+            commands, arguments = options, "config serverAddr=node1:8848"
         else:
             login = "username=any password=$ORDERS_TOKEN"
             commands, arguments = store, f"naming serverAddr=https://node1:8848 {login}"
