@@ -14,6 +14,7 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import print_json
 from ssgovern.cli.saved_logins import saved_token, token_variable
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
+from ssgovern.model.names import place_options
 from ssgovern.sdk.client.connecting.credentials import ignored_file_warning, read_token
 from ssgovern.sdk.client.connecting.tls import Tls, TlsOption
 
@@ -40,6 +41,11 @@ class Target:
     def group_name(self) -> str:
         """The group, or the default group if none was given."""
         return self.group or DEFAULT_GROUP
+
+    @property
+    def place(self) -> str:
+        """The options that a suggested command needs for this namespace and group."""
+        return place_options(self.namespace, self.group_name)
 
 
 def tls_options(function: Callable[P, T]) -> Callable[P, T]:

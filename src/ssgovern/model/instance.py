@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import IntEnum
 from types import MappingProxyType
@@ -150,6 +150,12 @@ def version_of(instance: Instance) -> str:
 def is_of_dubbo(metadata: Mapping[str, str]) -> bool:
     """Whether metadata is that of a Dubbo application's instance."""
     return any(key.startswith("dubbo.") for key in metadata)
+
+
+def count_processes(instances: Sequence[Instance]) -> int:
+    """Count a process with Spring Cloud and Dubbo once, although it registers both of its ports."""
+    of_dubbo = sum(is_of_dubbo(each.metadata) for each in instances)
+    return max(of_dubbo, len(instances) - of_dubbo)
 
 
 def check_metadata(metadata: Mapping[str, str], size_bytes: int | None = None) -> None:

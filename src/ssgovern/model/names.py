@@ -10,6 +10,7 @@ versions.
 
 from __future__ import annotations
 
+import shlex
 from dataclasses import dataclass
 from functools import lru_cache
 from typing import NamedTuple
@@ -59,6 +60,12 @@ class Pattern:
 
     def __str__(self) -> str:
         return f"{self.namespace}/{self.group}/{self.prefix}*"
+
+
+def place_options(namespace: str, group: str = DEFAULT_GROUP) -> str:
+    """Return the options that a suggested command needs outside the default namespace and group."""
+    options = ("-n", namespace, DEFAULT_NAMESPACE), ("-g", group, DEFAULT_GROUP)
+    return "".join(f" {flag} {shlex.quote(name)}" for flag, name, usual in options if name != usual)
 
 
 def check_name(field: str, name: str) -> None:

@@ -82,6 +82,7 @@ def test_dubbo_is_said_to_ignore_only_the_rules_that_it_cannot_receive(
     """Regression: the warning said that Dubbo ignores the percentages, which 3.3 obeys."""
     metadata = {"dubbo.metadata.revision": "1"}
     place.registry.register(service, host="127.0.0.1", port=1, version="v1", metadata=metadata)
+    place.registry.configuration.publish(f"com.shop.{service}", service, group="mapping")
     place.read_at_nacos(service)
     said = place.run(f"rollout start {service} --to v2 {options}")
     assert ("Dubbo consumers (port nacos) follow the steps" in said) == (not options), said
@@ -96,6 +97,7 @@ def test_spring_cloud_and_dubbo_in_one_process_are_one_instance(
     register = partial(place.registry.register, service, group="shop", host="127.0.0.1")
     register(port=1, version="v1")
     register(port=2, metadata={"dubbo.endpoints": "[]", "application.version": version})
+    place.registry.configuration.publish(f"com.shop.{service}", service, group="mapping")
     place.read_at_nacos(f"shop@@{service}")
     said = place.run(f"rollout start {service} --to v2 -g shop")
     assert ("Dubbo consumers (port nacos) follow the steps" in said) == bool(version), said

@@ -41,6 +41,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import Instance, ServiceKey
+from ssgovern.model.instance import count_processes
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.documents import audience_to_wire
@@ -278,7 +279,7 @@ class RolloutDriver:
                 callers = await self._caller_counts(rollout)
         except SsGovernError as error:
             self._blind = error.message
-        count = len if rollout.plan.config else steering.count_processes
+        count = len if rollout.plan.config else count_processes
         new, old = map(count, steering.sides_of(rollout, stored.instances))
         sight = counts, self._blind, veto, self._sighted_ms, self._doubtful, before
         readers = self._readers.of(rollout), self._is_followed or not rollout.plan.config

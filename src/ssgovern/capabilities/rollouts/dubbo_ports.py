@@ -12,10 +12,10 @@ from collections.abc import Sequence
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.starting import labelled_instances
-from ssgovern.capabilities.rules.java.namesakes import GroupPresence, is_one_service
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance, ServiceKey
+from ssgovern.sdk.client.operating.namesakes import GroupPresence, is_one_service
 from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.rollouts")

@@ -24,6 +24,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import Reach, ServiceKey, check_key, check_name
+from ssgovern.model.names import place_options
 from ssgovern.sdk.rules.language.items import DocumentName, check_service
 from ssgovern.server.service.access import person_of
 from ssgovern.server.service.guards import Actor, Guard
@@ -95,7 +96,8 @@ class RolloutOperations:
         if last is not None and not last.is_over and last.waits_for != "winner":
             raise RevisionConflictError(
                 f"rollout {last.number} of {key.service} is {last.state}: wait for it with "
-                f"`ss-govern rollout status {key.service} --wait`, or abort it"
+                f"`ss-govern rollout status {key.service} --wait"
+                f"{place_options(key.namespace, key.group)}`, or abort it"
             )
         if last is not None and not last.is_tidy and plan.config:
             raise RevisionConflictError(

@@ -27,7 +27,7 @@ from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,
 )
 from ssgovern.capabilities.rules.java import dubbo
-from ssgovern.capabilities.rules.java.namesakes import has_namesake
+from ssgovern.capabilities.rules.java.interfaces import lacks_interfaces
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
 from ssgovern.errors import (
@@ -40,7 +40,9 @@ from ssgovern.errors import (
 )
 from ssgovern.input_problems import InputProblem
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
-from ssgovern.model.instance import is_of_dubbo, version_of
+from ssgovern.model.instance import count_processes, is_of_dubbo, version_of
+from ssgovern.model.names import place_options
+from ssgovern.sdk.client.operating.namesakes import has_namesake
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.items import DocumentName
@@ -186,7 +188,7 @@ def _survey_versions(
     # A version that has lost is the old one only if it alone serves.
     serving = [each for each in running if each.version not in lost] or running
     if old := [each for each in serving if each.version != to]:
-        rollout.old_instances = steering.count_processes(old)
+        rollout.old_instances = count_processes(old)
         rollout.old_versions = sorted({each.version for each in old})
         if lost.issuperset(rollout.old_versions):
             rollout.cautions["rejected"] = ""
@@ -198,7 +200,7 @@ def _survey_versions(
         size = last.instances_for(ALL) if has_won else last.old_instances
     steering.note_old_versions(rollout, listed)
     down = [e for e in listed if steering.takes_part(e) and e.version in rollout.old_versions]
-    rollout.old_instances = max(size, *map(steering.count_processes, (down, serving)))
+    rollout.old_instances = max(size, *map(count_processes, (down, serving)))
 
 
 async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
@@ -220,7 +222,8 @@ async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
     if rejecting := [each for each in followers if each.rejection]:
         raise RevisionConflictError(
             f"{rejecting[0].client_name} at {rejecting[0].address} already rejects its version "
-            f"of {name}: see `ss-govern config followers {name}`"
+            f"of {name}: see `ss-govern config followers {name}"
+            f"{place_options(rollout.namespace, rollout.group)}`"
         )
     if (confirming := sum(bool(each.version) for each in followers)) < rollout.old_instances:
         rollout.warnings.append(RolloutWarning(kind="unconfirmed", detail=str(confirming)))
@@ -292,6 +295,8 @@ async def _reaches_dubbo(
     """Whether Dubbo's consumers receive the rollout's rule, which is the first document."""
     is_dubbo = any(is_of_dubbo(each.metadata) for each in instances)
     if not is_dubbo or rollout.plan.by == "weights":
+        return False
+    if await lacks_interfaces(registry, rollout.service):
         return False
     if rollout.group != DEFAULT_GROUP:
         listed = await registry.services(rollout.service)

@@ -7,11 +7,12 @@ from dataclasses import replace
 
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
-from ssgovern.capabilities.rules.java.namesakes import has_namesake
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.model.names import place_options
+from ssgovern.sdk.client.operating.namesakes import has_namesake
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.health.findings import Finding, found
@@ -65,7 +66,9 @@ async def unenforced(store: RuleStore, service: str, now_ms: int) -> list[Findin
     for each in (each for each in statuses if each.is_faulty):
         where = f"{each.rule.partition('#')[0]} in {store.registry.namespace}/{store.group}"
         words = "not enforced everywhere" if each.status == "unknown" else each.words
-        remedy = f"follow the advice above, and check with `ss-govern rules followers '{service}'`."
+        place = place_options(store.registry.namespace, store.group)
+        command = f"ss-govern rules followers '{service}'{place}"
+        remedy = f"follow the advice above, and check with `{command}`."
         detail = f"{each.rule}: {' '.join(map(str, each.shortfalls))}"
         problem = f"a rule of {where} is {words}"
         findings.append(Finding("rule-not-enforced", "advice", problem, remedy, detail))

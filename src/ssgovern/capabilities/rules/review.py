@@ -12,10 +12,10 @@ from contextlib import suppress
 from ssgovern.capabilities.configuration.review.changes import ItemChange, ReviewContext
 from ssgovern.capabilities.rules.checking import hazards, warnings
 from ssgovern.capabilities.rules.checking.documents import gained_keys
-from ssgovern.capabilities.rules.java.namesakes import has_namesake
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore
 from ssgovern.errors import NotFoundError
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
+from ssgovern.sdk.client.operating.namesakes import has_namesake
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import (

@@ -12,6 +12,7 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, counted, duration_text, print_json, print_table, visible
 from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
+from ssgovern.cli.services.other_ports import print_other_ports
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
 from ssgovern.sdk.client.operating.subscribers import (
     Delivery,
@@ -160,9 +161,12 @@ async def drain(
 ) -> int:
     """Take INSTANCE of SERVICE out of traffic, and wait until all subscribers have applied that."""
     async with connected(target) as registry, naming_group(target, registry, service):
+        instance_id = await id_of(target, registry, service, instance_id)
+        # A deregistration would hide the instance's host, so this comes first.
+        await print_other_ports(target, registry, service, instance_id, is_enabled=False)
         release = await registry.drain(
             service,
-            await id_of(target, registry, service, instance_id),
+            instance_id,
             group=target.group_name,
             any_owner=True,
             deregister=deregister,
@@ -243,10 +247,9 @@ def report(target: Target, release: Release) -> int:
         click.echo(f"{done} {place}", err=True)
         click.echo(f"Not confirmed by all subscribers: {missing(delivery)}.", err=True)
     if release.drained is not None and not release.removed:
-        group = f" -g {target.group}" if target.group else ""
         click.echo(
             "It stays out of service when it registers again, until"
-            f" `ss-govern update {place} --enable{group}`.",
+            f" `ss-govern update {place} --enable{target.place}`.",
             err=True,
         )
     if delivery.silent_total:

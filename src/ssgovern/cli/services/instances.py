@@ -18,6 +18,7 @@ from ssgovern.cli.output import print_json, toned, visible
 from ssgovern.cli.services.drain import WAIT_S, id_of, release_instance
 from ssgovern.cli.services.formatting import instance_document, print_instances
 from ssgovern.cli.services.groups import naming_group, print_group_advice
+from ssgovern.cli.services.other_ports import print_other_ports
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
 from ssgovern.model.health import HealthCheck
@@ -236,7 +237,7 @@ async def deregister(
     else:
         click.echo(
             f"There is no instance {visible(instance_id)} of {service};"
-            f" `ss-govern get {service}` lists the ids.",
+            f" `ss-govern get {service}{target.place}` lists the ids.",
             err=True,
         )
     return EXIT_OK if removed else EXIT_FAILED
@@ -292,6 +293,8 @@ async def update(
             any_owner=True,
             if_revision=if_revision,
         )
+        if enabled is not None:
+            await print_other_ports(target, registry, service, instance.id, is_enabled=enabled)
     if not instance.host:
         # If the caller lacks read permission, the node returns only these fields.
         known = {"id": instance.id, "revision": instance.revision, "lease_ms": instance.lease_ms}

@@ -6,6 +6,7 @@ import click
 
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.namespaces import print_namespace_advice
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, print_json, print_table
 from ssgovern.cli.services.formatting import instance_document, print_instances
@@ -42,6 +43,12 @@ async def services(target: Target, prefix: str) -> int:
     """List services that have instances, or those whose names start with PREFIX."""
     async with connected(target) as registry:
         found = await registry.services(prefix, group=target.group)
+        if not (found or target.json):
+            await print_namespace_advice(
+                registry,
+                lambda other: other.services(prefix, group=target.group),
+                "Another namespace has such services.",
+            )
     if target.json:
         rows = [
             {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Callable, Sequence
 
 from ssgovern.bridges.sites.status import link_ages_s
@@ -20,6 +21,7 @@ from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.collector.alarms.app_metrics import AskCollectors
 from ssgovern.collector.alarms.evaluator import Measurements
 from ssgovern.collector.alarms.held_samples import HeldSamples
+from ssgovern.collector.alarms.instance_counts import InstanceCounts
 from ssgovern.collector.alarms.measuring import measure
 from ssgovern.collector.alarms.watching import AlarmRules, PlacedSwitch, RuleKey
 from ssgovern.errors import NotFoundError
@@ -46,6 +48,7 @@ class RealAlarmCluster:
         self._ask = ask
         self._wall_ms = wall_ms
         self._held: dict[str, HeldSamples] = {}
+        self._instances: defaultdict[str, InstanceCounts] = defaultdict(InstanceCounts)
         self._documents: dict[ServiceKey, tuple[int, RuleDocument | None]] = {}
         """The documents of alarms and switches, each with the revision at which it was listed."""
 
@@ -74,7 +77,7 @@ class RealAlarmCluster:
         """Return the data that the rules need."""
         return await measure(
             self._ask,
-            lambda name: self._in(name).services(),
+            lambda name, wanted: self._instances[name].read(self._in(name), wanted),
             lambda name: Coordinator(self._in(name).capability(TRANSACTIONS)).count_stuck(),
             lambda name: link_ages_s(self._in(name), self._wall_ms()),
             rules,

@@ -22,13 +22,12 @@ from ssgovern.collector.alarms.watching import AlarmRules
 from ssgovern.collector.histograms import grouped
 from ssgovern.collector.ingest.batch import OTHER
 from ssgovern.errors import DeadlineExceededError, LimitExceededError, SsGovernError
-from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.sdk.rules.language.alarm_conditions import STATS
 from ssgovern.sdk.rules.language.matching import is_literal, split_negated
 from ssgovern.sdk.rules.language.model import AlarmCondition
 
 A = TypeVar("A", bound=TelemetryAnswer)
-ListServices = Callable[[str], Awaitable[Sequence[ServiceSummary]]]
+CountInstances = Callable[[str, Collection[str]], Awaitable[Counter[str]]]
 CountStuck = Callable[[str], Awaitable[Mapping[str, int]]]
 ReadLinkAges = Callable[[str], Awaitable[Mapping[str, float]]]
 
@@ -48,7 +47,7 @@ _PLACEMENT_MS = 120_000
 
 async def measure(
     ask: AskCollectors,
-    services: ListServices,
+    instances: CountInstances,
     stuck: CountStuck,
     link_ages: ReadLinkAges,
     rules: AlarmRules,
@@ -72,9 +71,10 @@ async def measure(
         for start_ms in starts_ms:
             found[start_ms][namespace] = IntervalData(start_ms + STEP_S * 1000)
         try:
-            if any(each.metric == "instances" for each in needed):
+            if counted := {k: e for k, e in needed.items() if k.metric == "instances"}:
                 # The registry knows only the present, so this counts for the latest interval only.
-                found[starts_ms[-1]][namespace].instances = _available(await services(namespace))
+                names = {*_services_of(counted)}
+                found[starts_ms[-1]][namespace].instances = await instances(namespace, names)
             if any(each.metric == readings.LINK_AGE for each in needed):
                 found[starts_ms[-1]][namespace].link_ages_s = await link_ages(namespace)
             for start_ms in starts_ms:
@@ -97,13 +97,6 @@ async def measure(
         except SsGovernError as error:
             problems[AlarmSentence.QUERY_FAILED(error.message)] = None
     return Measurements(found, list(limits_hit | problems), list(limits_hit))
-
-
-def _available(services: Sequence[ServiceSummary]) -> Counter[str]:
-    available: Counter[str] = Counter()
-    for each in services:
-        available[each.service] += each.available
-    return available
 
 
 def _by_service(by_initiator: Mapping[str, int]) -> Counter[str]:

@@ -22,6 +22,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, shard_of
+from ssgovern.model.names import place_options
 from ssgovern.protocols.nacos.fields import Fields
 from ssgovern.protocols.nacos.followers import ListeningClient, NacosFollowers
 from ssgovern.protocols.nacos.names import NacosNames, SpelledKey
@@ -294,6 +295,7 @@ async def _change(
         number = response.version.proposal
         raise RevisionConflictError(
             f"{key.service} requires approval: the change waits as proposal {number}, until "
-            f"another person runs `ss-govern config approve {key.service} {number}`",
+            f"another person runs `ss-govern config approve {key.service} {number}"
+            f"{place_options(key.namespace, key.group)}`",
             proposal=number,
         )

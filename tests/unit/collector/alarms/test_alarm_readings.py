@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
@@ -18,7 +19,6 @@ from ssgovern.collector.alarms import watching
 from ssgovern.collector.alarms.measuring import measure
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.sdk.rules.language import alarm_conditions
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
@@ -108,8 +108,8 @@ def fired(stores: Stores | None, service: str, when: str) -> dict[str, Any]:
             raise UnavailableError("down")
         return stores.ask(query)
 
-    async def services(namespace: str) -> list[ServiceSummary]:
-        return [ServiceSummary(ServiceKey(namespace, "default", "orders"), 3, 2, 1)]
+    async def instances(namespace: str, wanted: object) -> Counter[str]:
+        return Counter(orders=2)
 
     async def stuck(namespace: str) -> dict[str, int]:
         return {"orders": 2, "my script": 1}
@@ -117,7 +117,7 @@ def fired(stores: Stores | None, service: str, when: str) -> dict[str, Any]:
     async def link_ages(namespace: str) -> dict[str, float]:
         return {"site-east": 75.0, "site-north": 4.0}
 
-    found = asyncio.run(measure(ask, services, stuck, link_ages, rules, [AT_MS]))
+    found = asyncio.run(measure(ask, instances, stuck, link_ages, rules, [AT_MS]))
     assert bool(found.problems) == (stores is None)
     ledger = AlarmLedger()
     watching.evaluate(ledger, rules, found.intervals[AT_MS], AT_MS + 10_000)

@@ -93,7 +93,11 @@ def test_a_shared_client_keeps_no_instance_whose_reply_was_in_flight() -> None:
 
 @pytest.mark.parametrize(
     ("disabled_after_s", "endings"),
-    [(0.0, ["VERSION`"]), (1.0, ["takes calls", "VERSION`"]), (3600.0, ["takes calls"])],
+    [
+        (0.0, ["VERSION -n test`"]),
+        (1.0, ["takes calls", "VERSION -n test`"]),
+        (3600.0, ["takes calls"]),
+    ],
 )
 def test_a_program_learns_that_it_is_disabled(
     monkeypatch: pytest.MonkeyPatch, disabled_after_s: float, endings: list[str]

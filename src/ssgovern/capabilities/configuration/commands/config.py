@@ -47,6 +47,7 @@ from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
+from ssgovern.cli.namespaces import print_namespace_advice
 from ssgovern.cli.options import Target, client_command, pairs
 from ssgovern.cli.output import (
     Cell,
@@ -275,6 +276,12 @@ async def publish(
         except InvalidArgumentError as error:
             raise about_item(name, error) from None
         print_published(target, name, version, before)
+        if before is None:
+            await print_namespace_advice(
+                registry,
+                lambda other: _present(other, target, name),
+                f"warning: {name} is new in the namespace default, but exists in another one.",
+            )
         if version.secret and version.version and before is not None and not before.secret:
             click.echo("Earlier versions are in clear: see `ss-govern config purge`.", err=True)
             click.echo(

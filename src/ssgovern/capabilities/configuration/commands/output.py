@@ -12,7 +12,6 @@ from ssgovern.capabilities.configuration.commands.warnings import (
 from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP, PUBLIC
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import print_json, visible
-from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 from ssgovern.sdk.configuration.values import (
     Audience,
     ChangeWarning,
@@ -43,7 +42,7 @@ def print_published(
     elif not version.version:
         click.echo(
             f"proposed {visible(name)}: somebody else has to approve it, with"
-            f" `ss-govern config approve {visible(name)} {version.proposal}{_place(target)}`"
+            f" `ss-govern config approve {visible(name)} {version.proposal}{target.place}`"
         )
     elif before is not None and before.version == version.version:
         click.echo(f"{visible(name)} is at version {version.version} already: nothing to change")
@@ -59,19 +58,6 @@ def print_dry_run(target: Target, name: str, warnings: Sequence[ChangeWarning]) 
         print_json({"name": name, "review": [each._asdict() for each in warnings]})
     else:
         click.echo(f"would publish {visible(name)}")
-
-
-def _place(target: Target) -> str:
-    """Return the options that select this namespace and group."""
-    options = (
-        ("-n", target.namespace, DEFAULT_NAMESPACE),
-        ("-g", target.group_name, DEFAULT_GROUP),
-    )
-    return "".join(
-        f" {name} {visible(description)}"
-        for name, description, usual in options
-        if description != usual
-    )
 
 
 def describe(version: ConfigVersion) -> str:

@@ -19,6 +19,7 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, visible
 from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.model.names import place_options
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.values import Audience
 from ssgovern.sdk.rules.language import values
@@ -105,6 +106,7 @@ async def _report(
         except asyncio.CancelledError:
             following.note(
                 f"the rollout continues. To roll it back: ss-govern rollout abort {found.service}"
+                + place_options(found.namespace, found.group)
             )
             raise
     if target.json:

@@ -23,7 +23,6 @@ from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
 from ssgovern.model import Instance, Status
 from ssgovern.model.copies import site_of
-from ssgovern.model.instance import is_of_dubbo
 from ssgovern.sdk.configuration.values import Audience, ConfigVersion
 from ssgovern.sdk.rules.language.items import BROWSER_STEP, ROLLOUT_ORDER
 from ssgovern.sdk.rules.language.matching import is_literal
@@ -79,12 +78,6 @@ def sides_of(rollout: Rollout, instances: Sequence[Instance]) -> Sides:
         [each for each in found if each.version == rollout.plan.to],
         [each for each in found if each.version in rollout.old_versions],
     )
-
-
-def count_processes(instances: Sequence[Instance]) -> int:
-    """Count a process with Spring Cloud and Dubbo once, although it registers both of its ports."""
-    of_dubbo = sum(is_of_dubbo(each.metadata) for each in instances)
-    return max(of_dubbo, len(instances) - of_dubbo)
 
 
 def note_old_versions(rollout: Rollout, instances: Sequence[Instance]) -> None:

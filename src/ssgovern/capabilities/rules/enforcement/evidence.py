@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from ssgovern.capabilities.rules.enforcement.status import ProcessStatus
 from ssgovern.capabilities.rules.java.items import JavaName
 from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.model.instance import is_of_dubbo
-from ssgovern.sdk.client.operating.subscribers import Subscriber
-from ssgovern.sdk.rules.language.model import RuleSet
+from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
+from ssgovern.sdk.rules.language.model import Rule, RuleSet
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -47,10 +47,16 @@ class ServiceEvidence:
     group: str = DEFAULT_GROUP
     withheld: Mapping[str, ProcessStatus] = field(default_factory=dict)
     """For the title of each document that Sentinel and Dubbo do not receive, the reason."""
+    dubbo_groups: Sequence[tuple[Sequence[Instance], ServiceSubscribers]] = ()
+    """The instances and callers in each other group in which the service registers Dubbo."""
+    unmapped: Collection[str] = ()
+    """The Dubbo interfaces in the rules whose application the nodes do not know."""
+    lacks_interfaces: bool = False
+    """Whether no Dubbo interface is known to belong to the service."""
 
     @property
     def is_dubbo(self) -> bool:
-        """Whether the service is a Dubbo application."""
+        """Whether the service registers a Dubbo application in its own group."""
         return any(is_of_dubbo(each.metadata) for each in self.instances)
 
 
@@ -67,3 +73,8 @@ def name_of(client: Subscriber) -> str:
 def host_of(client: Subscriber) -> str:
     """Return the host that a client connects from."""
     return client.address if client.port else client.address.rpartition(":")[0].strip("[]")
+
+
+def interfaces_in(rule: Rule) -> set[str]:
+    """Return the interfaces whose methods a rule selects."""
+    return {each.partition("/")[0] for each in rule.match.rpc}

@@ -11,7 +11,12 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
 from ssgovern.capabilities.rules.enforcement import of_sentinel
-from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, host_of, name_of
+from ssgovern.capabilities.rules.enforcement.evidence import (
+    ServiceEvidence,
+    host_of,
+    interfaces_in,
+    name_of,
+)
 from ssgovern.capabilities.rules.enforcement.of_ejection import unprotected
 from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessStatus, named
 from ssgovern.capabilities.rules.java import dubbo
@@ -95,6 +100,9 @@ def without_ejection(rule: BreakerRule, evidence: ServiceEvidence) -> list[Proce
 def sentinel_items(rules: Sequence[Rule], evidence: ServiceEvidence) -> set[str]:
     """Return the items whose readers `process_statuses` needs in `evidence.readers`."""
     callers = {e.service for e in evidence.subscribers if e.port or _is_poller(e)}
+    callers |= {
+        e.service for _, there in evidence.dubbo_groups for e in there.subscribers if e.port
+    }
     own = [evidence.service] if _unguarded(evidence)[0] or not evidence.instances else []
     found: set[str] = set()
     for rule in rules:
@@ -312,13 +320,31 @@ def _of_callers(
             yield ProcessStatus(name_of(client), "anonymous-caller")
         else:
             yield _of_follower(client, alone, evidence)
+    yield from _of_dubbo_groups(rule, evidence)
     if evidence.instances:
-        yield from _of_ungoverned_callers(rule, evidence, only_gateways=only_gateways)
+        if not (rule.match.rpc and evidence.dubbo_groups and _is_for_dubbo(rule)):
+            yield from _of_ungoverned_callers(rule, evidence, only_gateways=only_gateways)
     elif isinstance(rule, RouteRule | SwitchRule | CallRule) and (
         item := _replacing(rule, evidence)
     ):
         # Dubbo 2.7 registers only its interfaces, so its application has no instances.
         yield ProcessStatus("", "dubbo-replaced", item)
+
+
+def _is_for_dubbo(rule: Rule) -> bool:
+    return not (isinstance(rule, LimitRule | BreakerRule) or dubbo.is_only_http(rule.match))
+
+
+def _of_dubbo_groups(rule: Rule, evidence: ServiceEvidence) -> Iterator[ProcessStatus]:
+    """Judge the consumers in Dubbo's own groups. The callers in the service's group use HTTP."""
+    for instances, callers in evidence.dubbo_groups if _is_for_dubbo(rule) else ():
+        there = replace(
+            evidence,
+            instances=instances,
+            subscribers=callers.subscribers,
+            ports=callers.unconfirmed_ports,
+        )
+        yield from _of_ungoverned_callers(rule, there, only_gateways=False)
 
 
 def _of_old_consumers(rule: Rule, evidence: ServiceEvidence) -> Iterator[ProcessStatus]:
@@ -368,6 +394,10 @@ def _of_dubbo(
         return withheld._replace(process=process)
     if replacing := _replacing(rule, evidence):
         return ProcessStatus(process, "dubbo-replaced", replacing)
+    if unmapped := sorted(interfaces_in(rule).intersection(evidence.unmapped)):
+        return ProcessStatus(process, "dubbo-unmapped", named(unmapped))
+    if evidence.lacks_interfaces and not isinstance(rule, LaneRule):
+        return ProcessStatus(process, "dubbo-no-interfaces", evidence.service)
     if gaps := [each for each in DUBBO.gaps_in(rule) if each.name != "enter"]:
         cause = "unsupported" if _is_void(rule, gaps) else "partly-supported"
         return ProcessStatus(process, cause, ", ".join(map(str, gaps)))
@@ -387,7 +417,7 @@ def _of_dubbo(
 def _replacing(rule: Rule, evidence: ServiceEvidence) -> str:
     """Return the published items that keep a rule from Dubbo, for a message."""
     suffix = {LaneRule: dubbo.TAGS, CallRule: dubbo.OVERRIDES}.get(type(rule), dubbo.CONDITIONS)
-    interfaces = {each.partition("/")[0] for each in rule.match.rpc}
+    interfaces = interfaces_in(rule)
     return named(
         [
             each.subject + each.suffix

@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 
-from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
+from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, interfaces_in
 from ssgovern.capabilities.rules.enforcement.judging import (
     process_statuses,
     proxies_calling,
@@ -23,8 +23,8 @@ from ssgovern.capabilities.rules.enforcement.status import ProcessStatus, RuleSt
 from ssgovern.capabilities.rules.explaining import Explanation
 from ssgovern.capabilities.rules.java import dubbo, sentinel
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
+from ssgovern.capabilities.rules.java.interfaces import is_unmapped, lacks_interfaces
 from ssgovern.capabilities.rules.java.items import JavaName
-from ssgovern.capabilities.rules.java.namesakes import has_namesake
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -35,9 +35,12 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
+from ssgovern.model.instance import is_of_dubbo
+from ssgovern.sdk.client.operating.namesakes import has_namesake, other_registrations
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.matching import is_literal
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE, RuleDocument
 from ssgovern.wire.pb import telemetry_pb2
 
@@ -66,6 +69,8 @@ class RuleSurvey:
         self._has_deadline = patience_s is not None
         self._may_read = may_read or (lambda _: True)
         self._followers: dict[tuple[str, str], ServiceSubscribers] = {}
+        self._listed: list[ServiceKey] = []
+        """All readable services, if a rule for `*` has needed them."""
         self._mappings: dict[str, set[str]] = {}
         self._providers: dict[str, set[str]] = {}
         self._consumers: dict[str, dict[str, str]] | None = None
@@ -179,7 +184,8 @@ class RuleSurvey:
         if EVERY_SERVICE in named and only != EVERY_SERVICE:
             found[place] = True
         elif EVERY_SERVICE in named:
-            found |= {e.key: True for e in await self._registry.services() if self._may_read(e.key)}
+            self._listed = await self._readable("")
+            found |= dict.fromkeys(self._listed, True)
         return found
 
     async def _evidence(
@@ -210,9 +216,13 @@ class RuleSurvey:
             reports=reports,
             versions=versions,
             group=key.group,
+            dubbo_groups=await self._dubbo_groups(key, instances),
         )
+        has_dubbo = evidence.is_dubbo or bool(evidence.dubbo_groups)
+        if has_dubbo:
+            evidence = await self._with_interfaces(evidence)
         # Dubbo 2.7 registers no application, so a service without instances may be one too.
-        if evidence.is_dubbo or not instances:
+        if has_dubbo or not instances:
             evidence = await self._with_dubbo(evidence, documents)
         is_steered = any(each.kind in ("breaker", "route", "lane") for each in documents)
         if is_steered and key.group == self._store.group and proxies_calling(evidence):
@@ -222,11 +232,39 @@ class RuleSurvey:
         items = sentinel_items([rule for each in documents for rule in each.rules], evidence)
         readers = {each: await self._readers(each) for each in sorted(items)}
         evidence = replace(evidence, readers=readers)
-        if key.group != DEFAULT_GROUP and (evidence.is_dubbo or any(readers.values())):
+        if key.group != DEFAULT_GROUP and (has_dubbo or any(readers.values())):
             evidence = replace(evidence, withheld=await self._withheld(evidence, names))
         if any(readers.values()):
             evidence = replace(evidence, resources=await self._resources(evidence))
         return evidence
+
+    async def _dubbo_groups(
+        self, key: ServiceKey, own: Sequence[Instance]
+    ) -> list[tuple[Sequence[Instance], ServiceSubscribers]]:
+        """Return the instances and callers of its Dubbo ports in other readable groups."""
+        try:
+            listed = self._listed or await self._readable(key.service)
+            others = await other_registrations(self._registry, key, own, listed)
+            return [
+                (instances, _complete(await self._registry.capability("rules").callers(other)))
+                for other, instances in others.items()
+                if any(is_of_dubbo(each.metadata) for each in instances)
+            ]
+        except PermissionDeniedError:
+            return []
+
+    async def _readable(self, prefix: str) -> list[ServiceKey]:
+        return [e.key for e in await self._registry.services(prefix) if self._may_read(e.key)]
+
+    async def _with_interfaces(self, evidence: ServiceEvidence) -> ServiceEvidence:
+        rules = *evidence.rules.routes, *evidence.rules.switches, *evidence.rules.calls
+        named = sorted({each for rule in rules for each in interfaces_in(rule) if is_literal(each)})
+        return replace(
+            evidence,
+            unmapped=[each for each in named if await is_unmapped(self._registry, each)],
+            lacks_interfaces=bool(rules)
+            and await lacks_interfaces(self._registry, evidence.service),
+        )
 
     async def _withheld(
         self, evidence: ServiceEvidence, names: Sequence[DocumentName]

@@ -33,6 +33,12 @@ _GUARD_ENTRANCE = Text(
     "请用 `run --proxy --proxy-port PORT` 启动它，或使用 `govern` 或 Spring starter，"
     "或把入口移到网关",
 )
+_MAP_INTERFACES = Text(
+    "If Dubbo keeps its metadata elsewhere, such as in Redis, publish an item for each interface in"
+    " this namespace: `echo APPLICATION | ss-govern config publish - --as INTERFACE -g mapping`",
+    "如果 Dubbo 把元数据存放在别处（例如 Redis），请在本命名空间中为每个接口发布一个配置项："
+    "`echo APPLICATION | ss-govern config publish - --as INTERFACE -g mapping`",
+)
 
 CAUSES = {
     "no-instances": _idle(
@@ -295,6 +301,22 @@ CAUSES = {
             "Rewrite that item as rules, and delete it with `ss-govern config delete -g dubbo`",
             "请把该配置项改写为规则，再用 `ss-govern config delete -g dubbo` 删除它",
         ),
+    ),
+    "dubbo-unmapped": ShortfallCause(
+        "not-enforced",
+        Text(
+            "Dubbo gets no rules for {detail}, because no application is known to provide it",
+            "没有已知的应用提供 {detail}，因此 Dubbo 收不到它的规则",
+        ),
+        _MAP_INTERFACES,
+    ),
+    "dubbo-no-interfaces": ShortfallCause(
+        "unknown",
+        Text(
+            "Dubbo gets the rule only for the known interfaces of {detail}, and none was found",
+            "Dubbo 只会收到 {detail} 已知接口的规则，但没有找到这样的接口",
+        ),
+        _MAP_INTERFACES,
     ),
     "dubbo-split": ShortfallCause(
         "not-enforced",

@@ -139,7 +139,7 @@ def _encoded(version: str, **members: object) -> bytes:
 # --- matches -------------------------------------------------------------------------------
 
 
-def _is_only_http(match: Match) -> bool:
+def is_only_http(match: Match) -> bool:
     """Whether a match requires an HTTP method, path, query or cookie, which Dubbo calls lack."""
     needs = (match.method, match.path, *(each for _, each in (*match.query, *match.cookies)))
     return any(pattern[:1] != "!" for patterns in needs for pattern in patterns)
@@ -262,7 +262,7 @@ def _routes(rules: RuleSet) -> Iterator[Expression[RouteRule, _Condition]]:
 
 
 def _route_conflict(earlier: Expression[RouteRule, _Condition], rule: RouteRule, _: object) -> str:
-    if _is_only_http(earlier.rule.match) or _targets(rule) == [()]:
+    if is_only_http(earlier.rule.match) or _targets(rule) == [()]:
         return ""
     if earlier.translation is None:
         return "which is left out"
@@ -357,7 +357,7 @@ def _call(rule: CallRule) -> _Override:
 
 def _call_conflict(earlier: Expression[CallRule, _Override], _: CallRule, later: _Override) -> str:
     before = earlier.translation
-    if _is_only_http(earlier.rule.match):
+    if is_only_http(earlier.rule.match):
         return ""
     if before is None:
         return "which is left out"

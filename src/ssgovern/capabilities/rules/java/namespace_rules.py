@@ -14,9 +14,9 @@ from dataclasses import replace
 
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import RuleBook
-from ssgovern.capabilities.rules.java.namesakes import GroupPresence, is_one_service
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.sdk.client.operating.namesakes import GroupPresence, is_one_service
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.model import RuleDocument
 

@@ -14,6 +14,7 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import Cell, counted, print_json, print_table, visible
+from ssgovern.model.names import place_options
 from ssgovern.sdk.rules.language.values import RuleSyntaxError, duration
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
@@ -161,7 +162,7 @@ async def silence(target: Target, /, service: str, name: str, length: str, comme
     if target.json:
         print_json(answer)
     else:
-        ending = f"ss-govern alarms unsilence {answer['id']}"
+        ending = f"ss-govern alarms unsilence {answer['id']}{place_options(target.namespace)}"
         print_done(target, f"silenced until {_time(answer['until_ms'])}; to end it: {ending}")
 
 

@@ -72,7 +72,7 @@ async def rules(target: Target, /, *, service: str, **given: object) -> None:
     # The figures of a resource include the refusals of other rules, so they prove no enforcement.
     shown = {each.id for each in figures}
     for status in (each for each in statuses if each.is_faulty and each.rule in shown):
-        where = f"see `ss-govern rules followers {service}`"
+        where = f"see `ss-govern rules followers {service}{target.place}`"
         click.echo(visible(f"warning: {status.rule} is {status.words}: {where}"), err=True)
     queries.warn_if_incomplete(answer)
 

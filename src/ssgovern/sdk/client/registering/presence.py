@@ -17,6 +17,7 @@ from typing import Self, TypedDict, Unpack
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, Status, check_key
 from ssgovern.model.health import HealthCheck
+from ssgovern.model.names import place_options
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.operating.subscribers import Delivery
@@ -268,11 +269,12 @@ class Presence:
                     await self._changed.wait()
             if self._changed.is_set() or not await self._is_disabled(held):
                 return
+        place = place_options(held.key.namespace, held.key.group)
         self._log(
             WARNING,
             f"{name} is registered, but it is disabled and gets no calls. After a drain, run"
-            f" `ss-govern update {name} --enable`; if a rollout keeps its version out, run"
-            f" `ss-govern rollout admit {self._service} VERSION`",
+            f" `ss-govern update {name} --enable{place}`; if a rollout keeps its version out, run"
+            f" `ss-govern rollout admit {self._service} VERSION{place}`",
         )
 
     async def _is_disabled(self, held: Registration) -> bool:

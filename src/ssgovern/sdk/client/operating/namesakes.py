@@ -49,3 +49,16 @@ async def has_namesake(registry: Registry, keys: Sequence[ServiceKey]) -> bool:
     return len(keys) > 1 and not is_one_service(
         {e.group: GroupPresence.of(await registry.get(e.service, group=e.group)) for e in keys}
     )
+
+
+async def other_registrations(
+    registry: Registry, key: ServiceKey, own: Sequence[Instance], listed: Iterable[ServiceKey]
+) -> dict[ServiceKey, Sequence[Instance]]:
+    """Return the instances of a service's name in other groups, unless it has a namesake."""
+    others: dict[ServiceKey, Sequence[Instance]] = {
+        each: await registry.get(each.service, group=each.group)
+        for each in listed
+        if each.service == key.service and each != key
+    }
+    groups = {e.group: GroupPresence.of(found) for e, found in {**others, key: own}.items()}
+    return others if is_one_service(groups) else {}

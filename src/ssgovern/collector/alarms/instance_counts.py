@@ -1,0 +1,42 @@
+"""Counts the available instances of services, for the alarm metric `instances`.
+
+The registry's listing counts a process with Spring Cloud and Dubbo twice, so the instances are
+read. Invariant: a service is read again only after it has changed.
+"""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection
+
+from ssgovern.capabilities.rules.java.dubbo import PROVIDERS
+from ssgovern.model.instance import count_processes
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import ServiceSummary
+
+
+class InstanceCounts:
+    """The counts of one namespace."""
+
+    def __init__(self) -> None:
+        self._known: dict[frozenset[ServiceSummary], int] = {}
+
+    async def read(self, registry: Registry, wanted: Collection[str]) -> Counter[str]:
+        """Return the count of each wanted name, over all groups. No names mean all of them."""
+        by_name: defaultdict[str, frozenset[ServiceSummary]] = defaultdict(frozenset)
+        for each in await registry.services():
+            if each.service in wanted or not wanted:
+                by_name[each.service] |= {each}
+        known = self._known = {e: self._known[e] for e in by_name.values() if e in self._known}
+        for name, groups in by_name.items():
+            if groups not in known:
+                known[groups] = await _count(registry, name, groups)
+        return Counter({name: known[groups] for name, groups in by_name.items()})
+
+
+async def _count(registry: Registry, name: str, groups: Collection[ServiceSummary]) -> int:
+    listed = sum(each.available for each in groups)
+    if listed < 2 or name.startswith(PROVIDERS):
+        return listed
+    read = [await registry.get(name, group=group) for group in sorted(e.group for e in groups)]
+    return count_processes([each for instances in read for each in instances if each.available])
