@@ -89,7 +89,9 @@ def collector_of(config: ServerConfig, instructions: dict[str, Any]) -> Collecto
     from ssgovern.collector.process import Collector, CollectorPlan
 
     runtime, settings = RealRuntime(), config.section("telemetry")
-    tls = NodeTls(config.tls, runtime.wall_ms) if config.tls.cert else None
+    # A node's collector shares its files, and must reject the certificates that the node rejects.
+    own = parse_address(instructions["advertised"]).host if instructions.get("is_clustered") else ""
+    tls = NodeTls(config.tls, runtime.wall_ms, own) if config.tls.cert else None
     token: str | ChallengeResponder | None
     if "server" in instructions:
         server, file = instructions["server"], instructions["token_file"]

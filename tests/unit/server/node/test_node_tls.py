@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import datetime
 import logging
 from collections.abc import Callable
@@ -10,8 +11,9 @@ from pathlib import Path
 import pytest
 from support.certificates import HERE, Papers, ca, client_certificate, node_certificate, now
 
+from ssgovern.collector.as_child import collector_of
 from ssgovern.errors import ConfigError, InvalidArgumentError
-from ssgovern.server.node.config.keys import TlsConfig
+from ssgovern.server.node.config.keys import ServerConfig, TlsConfig
 from ssgovern.server.node.metrics.tls import TlsMetrics
 from ssgovern.server.node.tls.certificates import (
     issue,
@@ -249,3 +251,17 @@ def test_files_without_certificates_are_named(tmp_path: Path) -> None:
     file.write_text("nothing")
     with pytest.raises(InvalidArgumentError, match=r"x\.pem: contains no valid PEM"):
         read_certificates(str(file))
+
+
+@pytest.mark.parametrize(("host", "is_rejected"), [("127.0.0.1", False), ("127.0.0.9", True)])
+def test_a_collector_judges_a_certificate_by_its_nodes_host(
+    papers: Papers, tmp_path: Path, host: str, is_rejected: bool
+) -> None:
+    """Regression: it changed to another host's certificate, which its node had rejected."""
+    config = ServerConfig(tls=config_of(papers), data_dir=str(tmp_path))
+    node = {"is_clustered": True, "address": (host, 1), "advertised": f"{host}:1", "keys": ["00"]}
+
+    async def rejection() -> str:
+        return collector_of(config, node)._tls.material.rejection
+
+    assert bool(asyncio.run(rejection())) == is_rejected
