@@ -52,6 +52,24 @@ def test_a_grpc_client_is_listed_while_it_is_connected(tmp_path: Path) -> None:
     with_nacos(tmp_path, body, GUARDED | {"nacos.anonymous_roles": "registrar"})
 
 
+def test_a_connection_counts_as_a_use_of_its_token(tmp_path: Path) -> None:
+    """Regression: `tokens revoke` did not ask, although Java services depended on the token."""
+
+    async def body(served: Served) -> None:
+        access, port = AccessAdministration(served.registry), served.ports["nacos"]
+        token = (await access.create_token(roles=["registrar"])).token
+        id_ = token.split("_")[1]
+        async with connected(port, token=token) as first, connected(port, token=token) as second:
+            await first.register("orders", 1)
+            await second.register("orders", 2)
+            assert (await access.uses()).by_token[id_].sessions == 2
+        await access.revoke_token(id_)
+        await served.http["nacos"].get(f"/nacos/v1/ns/service/list?accessToken={token}")
+        assert served.node.access.uses.refusals[id_].count >= 1
+
+    with_nacos(tmp_path, body, GUARDED)
+
+
 def test_http_clients_are_listed_for_administrators_only(tmp_path: Path) -> None:
     """A rejected client is not listed."""
 

@@ -326,12 +326,13 @@ async def revoke_token(target: Target, id_: str, yes: bool) -> int:
         uses = await administration.uses()
         click.echo(f"Token {id_}, last used: {_used(id_, uses)}.", err=True)
         is_used = id_ in uses.by_token and uses.by_token[id_].sessions > 0
-        if is_used and not yes and sys.stdin.isatty():
+        if is_used:
             click.echo(
-                "These sessions will be disconnected within a second and cannot reconnect.",
+                "These sessions will be disconnected within a second and cannot reconnect, so"
+                " their instances will leave the registry.",
                 err=True,
             )
-            if not click.confirm("Revoke it?", err=True):
+            if not yes and sys.stdin.isatty() and not click.confirm("Revoke it?", err=True):
                 click.echo("Nothing was done.", err=True)
                 return EXIT_FAILED
         return print_done(target, await administration.revoke_token(id_))

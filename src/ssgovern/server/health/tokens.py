@@ -1,4 +1,4 @@
-"""The check of tokens that expire soon, or have expired while a program still uses them."""
+"""The check of tokens that expire soon, or have ended while a program still uses them."""
 
 from __future__ import annotations
 
@@ -12,12 +12,15 @@ from ssgovern.wire.pb.access_pb2 import AccessToken
 _WEEK_MS = 7 * 86_400_000
 _REFUSED_LATELY_MS = 300_000
 _PERSONS_TRIES_MAX = 10
-"""A person whose login has expired tries a few times. A program keeps trying."""
+"""A person tries an expired login, or tests a revocation, a few times. A program keeps trying."""
 
 
 def check_tokens(tokens: Iterable[AccessToken], facts: Facts, now_ms: int) -> Iterator[Finding]:
     """Name the tokens within a week of their expiry, and those that nodes keep rejecting."""
     for token in tokens:
+        if token.revoked and not token.owner and _refusals(token.id, facts) > _PERSONS_TRIES_MAX:
+            finding = found("token-refused.revoked", "warning", detail=token.note, token=token.id)
+            yield replace(finding, subject=token.id)
         if token.revoked or not token.expires_at_ms:
             continue
         left_ms = token.expires_at_ms - now_ms

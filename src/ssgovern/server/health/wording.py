@@ -488,6 +488,15 @@ WORDING = {
         ),
         _NEW_TOKEN,
     ),
+    "token-refused.revoked": (
+        Text(
+            "a program is being refused, because its token {token} was revoked",
+            "有程序因令牌 {token} 已被吊销而被拒绝",
+        ),
+        Text(
+            "if the program is yours, give it a new token.", "如果这是你的程序，请给它换上新令牌。"
+        ),
+    ),
     "restored-access": (
         Text(
             "credentials that were revoked or changed after the backup of {day} (UTC) work again",

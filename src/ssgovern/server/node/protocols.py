@@ -37,6 +37,7 @@ from ssgovern.server.node.access.ticket_keys import TicketKeys
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.http import NodeBackend, connections_max
 from ssgovern.server.node.node import Node
+from ssgovern.server.service.access import TOKEN
 from ssgovern.transport.admission import Admission
 from ssgovern.transport.overload import Shortage
 from ssgovern.wire.pb import applied_pb2
@@ -90,6 +91,7 @@ async def serving(
         node.protocol_responses = {name: each.responses for name, each in contexts.items()}
         node.push.applied.unconfirmed_ports = services.ports_of
         node.push.applied.foreign_followers = partial(_followers, contexts.values())
+        node.access.uses.of_ports = partial(_token_users, config.node.id, contexts.values())
         yield contexts
 
 
@@ -124,6 +126,14 @@ def _followers(
             yield from each.item_followers(topic._replace(group=group))
         elif not capability and each.service_subscribers is not None:
             yield from each.service_subscribers(topic)
+
+
+def _token_users(node_id: int, contexts: Iterable[ProtocolContext]) -> Iterator[tuple[str, bytes]]:
+    clients = (client for each in contexts for port in each.clients.connected for client in port())
+    for number, principal in enumerate(each.caller.principal for each in clients):
+        if principal is not None and principal.credential.startswith(TOKEN):
+            # The asker merges equal ids from all nodes, as those of one session.
+            yield principal.credential.removeprefix(TOKEN), (node_id << 32 | number).to_bytes(8)
 
 
 def _ticket_keys(node: Node, runtime: Runtime) -> TicketKeys:

@@ -298,8 +298,8 @@ class Access:
         if id_ in self._admin_tokens:
             return self._principal(f"token {id_}", f"config:{id_}")
         assert known is not None, "a matching hash implies a known token"
-        if known.expires_at_ms and known.is_over(self._wall_ms()):
-            self.uses.note_expired(id_)
+        if known.is_over(self._wall_ms()):
+            self.uses.note_refused(id_)
         owner = f" of {known.owner}" if known.owner else ""
         principal = self._principal(f"token {id_}{owner}", f"{TOKEN}{id_}")
         self.uses.note(id_)

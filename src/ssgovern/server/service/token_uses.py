@@ -6,7 +6,7 @@ says which period the data covers. That period begins at the node's start.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from ssgovern import limits
 from ssgovern.wire.pb import health_pb2, native_pb2
@@ -23,14 +23,16 @@ class TokenUseTracker:
         self._began = wall_ms() // _MINUTE_MS
         self._last: dict[str, int] = {}
         self.refusals: dict[str, health_pb2.TokenRefusals] = {}
-        """The attempts to use each token after it had expired."""
+        """The attempts to use each token after it had expired or was revoked."""
+        self.of_ports: Callable[[], Iterable[tuple[str, bytes]]] = tuple
+        """Returns the token's id and an id of its own for each connection at a protocol's port."""
 
     def note(self, token_id: str) -> None:
         """Record a use of a token. Called for every HTTP request."""
         self._last[token_id] = self._wall_ms() // _MINUTE_MS
 
-    def note_expired(self, token_id: str) -> None:
-        """Record that a client was refused because its token has expired."""
+    def note_refused(self, token_id: str) -> None:
+        """Record that a client was refused because its token has expired or was revoked."""
         refusals = self.refusals.setdefault(token_id, health_pb2.TokenRefusals())
         refusals.count += 1
         refusals.last_ms = self._wall_ms()
@@ -52,8 +54,11 @@ class TokenUseTracker:
         self, now: int, connected: Mapping[str, list[bytes]]
     ) -> Iterator[native_pb2.TokenUse]:
         room = limits.TOKEN_SESSION_IDS_MAX
+        of_ports: dict[str, list[bytes]] = {}
+        for token_id, connection in self.of_ports():
+            of_ports.setdefault(token_id, []).append(connection)
         for token_id, last in self._last.items():
-            sessions = connected.get(token_id, [])
+            sessions = connected.get(token_id, []) + of_ports.get(token_id, [])
             use = native_pb2.TokenUse(token_id=token_id, sessions=len(sessions))
             if sessions:
                 if len(sessions) <= min(room, limits.TOKEN_SESSION_IDS_EACH_MAX):

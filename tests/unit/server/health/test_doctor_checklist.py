@@ -133,6 +133,18 @@ def test_a_node_of_a_forming_cluster_is_not_told_to_move_its_data() -> None:
     assert "data_dir" not in finding.remedy
 
 
+@pytest.mark.parametrize(("count", "expected"), [(1, []), (500, [("token-refused", "warning")])])
+def test_a_revoked_token_is_a_fault_while_a_program_keeps_trying_it(
+    count: int, expected: list[tuple[str, str]]
+) -> None:
+    """Regression: `doctor` found no fault, although a revocation had taken a service out."""
+    reports, state = sound(), access_pb2.AccessChanged()
+    state.tokens.add(id="t", revoked=True)
+    reports[1].facts.expired_tokens["t"].CopyFrom(pb.TokenRefusals(count=count, last_ms=NOW_MS))
+    found = check_access(state, {}, facts_of(reports), NOW_MS)
+    assert [(each.check, each.level) for each in found] == expected
+
+
 @pytest.mark.parametrize(
     ("owner", "count", "ago_ms", "expected"),
     [
