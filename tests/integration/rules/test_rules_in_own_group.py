@@ -88,3 +88,20 @@ def test_a_limit_names_its_twin_in_the_default_group(tmp_path: Path) -> None:
         assert "[twin-limit]" not in await run(served, trial)
 
     with_nacos(tmp_path, body)
+
+
+def test_an_edit_that_sentinel_cannot_express_is_a_warning(tmp_path: Path) -> None:
+    """Regression: `shared: true` ended a working limit, and `--strict` let it pass."""
+    (file := tmp_path / "limit.yaml").write_text(LIMIT.replace("2/s", "2/s, shared: true"))
+
+    async def body(served: Served) -> None:
+        registry, strictly = served.registry, f"rules apply {file} -g shop --strict"
+        await registry.configuration.publish("@stock/ssg-rules.limit.yaml", LIMIT, group="shop")
+        await registry.register("stock", group="shop", host="127.0.0.1", port=1)
+        await run(served, f"{strictly} --dry-run")
+        spring = {"preserved.register.source": "SPRING_CLOUD"}
+        await registry.register("stock", group="shop", host="127.0.0.1", port=2, metadata=spring)
+        assert "[lost-in-sentinel]" in await run(served, strictly, 1)
+        assert "/stock" in (await served.http["nacos"].get(ITEM)).text
+
+    with_nacos(tmp_path, body)

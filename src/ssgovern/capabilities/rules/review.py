@@ -8,11 +8,15 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 
 from ssgovern.capabilities.configuration.review.changes import ItemChange, ReviewContext
 from ssgovern.capabilities.rules.checking import hazards, warnings
 from ssgovern.capabilities.rules.checking.documents import gained_keys
-from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore
+from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
+from ssgovern.capabilities.rules.enforcement.of_sentinel import offer_of
+from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
+from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore, rules_for
 from ssgovern.errors import NotFoundError
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
 from ssgovern.sdk.client.operating.namesakes import has_namesake
@@ -41,6 +45,8 @@ async def review(
             yield ChangeWarning(code, message, change.key.service)
         if revived := await _revived_keys(context, change):
             yield ChangeWarning("key-revived", revived, change.key.service)
+        if lost := await _lost_in_sentinel(context, change):
+            yield ChangeWarning("lost-in-sentinel", lost, change.key.service)
     for group in dict.fromkeys(each.key.group for each in changes):
         changed = {e.key.service: _document(e.after) for e in changes if e.key.group == group}
         around, documents = _Surroundings(context, group), [*filter(None, changed.values())]
@@ -88,6 +94,32 @@ async def _revived_keys(context: ReviewContext, change: ItemChange) -> str:
         f"this makes revoked API keys of {names} valid again. If that is a mistake, remove them"
         f" from {after.title} in your file, and apply it again"
     )
+
+
+async def _lost_in_sentinel(context: ReviewContext, change: ItemChange) -> str:
+    """Warn if an edit takes a rule away from running Java processes."""
+    before, after = _document(change.before), _document(change.after)
+    if not (before and after and after.kind in ("limit", "breaker", "switch")):
+        return ""
+    ended = _in_sentinel(before, context.now_s) - _in_sentinel(after, context.now_s)
+    if not any(each.id in ended and each.in_force(context.now_s) for each in after.rules):
+        return ""
+    store = RuleStore(context.registry, change.key.group)
+    survey = RuleSurvey(store, context.now_s, partial(context.allows, "read"))
+    return ". ".join(
+        f"this ends {status.rule} in {each.named}, because Sentinel cannot express the new rule:"
+        f" {each.detail}"
+        for status in await survey.of_documents([after])
+        for each in status.shortfalls
+        if status.rule in ended and each.cause == "not-for-sentinel"
+    )
+
+
+def _in_sentinel(document: RuleDocument, now_s: float) -> set[str]:
+    """Return the ids of the rules that Sentinel can express."""
+    rules = rules_for(document.service, [document], now_s)
+    evidence = ServiceEvidence(service=document.service, rules=rules)
+    return {each.id for each in document.rules if offer_of(each, evidence).suffixes}
 
 
 class _Surroundings:

@@ -787,6 +787,24 @@ def test_a_publish_waits_for_a_listener(tmp_path: Path) -> None:
     with_nacos(tmp_path, body)
 
 
+def test_deleting_an_item_names_its_listeners(tmp_path: Path) -> None:
+    """Regression: nothing warned, and the application failed after its next restart."""
+
+    async def body(served: Served) -> None:
+        items = served.registry.configuration
+        for name in ("a", "unused"):
+            await items.publish(name, "one")
+        async with connected(served.ports["nacos"], labels={"AppName": "shop"}) as client:
+            listened = listening_to(a=md5("one"))
+            await client.ok("ConfigBatchListenRequest", configListenContexts=listened)
+            assert not (await items.delete("unused")).warnings
+            [warning] = (await items.delete("a")).warnings
+        assert warning.code == "deleted-in-use"
+        assert "such as shop (Nacos)." in warning.message
+
+    with_nacos(tmp_path, body)
+
+
 def test_a_listener_that_read_a_deletion_is_not_behind(tmp_path: Path) -> None:
     """The failed read counts, because the Python client sends no listen request after it."""
 

@@ -19,6 +19,7 @@ from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.capability import capabilities
 from ssgovern.errors import LimitExceededError, NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.sdk.configuration import limits
 from ssgovern.sdk.configuration.content import INVALID_AS
 from ssgovern.sdk.configuration.documents import version_from_wire
@@ -26,13 +27,16 @@ from ssgovern.sdk.configuration.review import incomplete
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.wire.pb import configuration_pb2 as pb
 
+_NAMED_MAX = 3
+
 
 def may_warn(key: ServiceKey, version: pb.ConfigVersion | ConfigVersion) -> bool:
     """Whether a review could find anything. Most publishes are spared the request."""
     is_known = claim_on(key.service) is not None or dubbo.is_its_name(key.service)
     has_names = version.audience is not None and bool(version.audience.names)
     is_misplaced = key.group == NACOS_GROUP or key.namespace == PUBLIC
-    return is_known or has_names or is_misplaced or INVALID_AS in version.labels
+    is_deletion = version.deleted and key.namespace != SYSTEM_NAMESPACE
+    return is_known or has_names or is_misplaced or is_deletion or INVALID_AS in version.labels
 
 
 async def review(
@@ -83,6 +87,23 @@ async def warnings_of(
         if own and capability.item_review:
             async for each in capability.item_review()(context, own):
                 yield each
+    for key, before, after, _ in changes:
+        if before is not None and after is None and (message := await _in_use(context, key)):
+            yield ChangeWarning("deleted-in-use", message, key.service)
+
+
+async def _in_use(context: ReviewContext, key: ServiceKey) -> str:
+    """Warn of deleting an item that programs follow, since they notice only at their next start."""
+    if claim_on(key.service) or not context.allows("config-read", key):
+        return ""
+    found = await context.registry.configuration.followers(key.service, group=key.group)
+    # Nodes, bridges and commands follow items only for other programs.
+    names = {e.client_name for e in found.subscribers if not e.client_name.startswith("ss-govern ")}
+    named = ", ".join(sorted(names)[:_NAMED_MAX])
+    return named and (
+        f"running programs follow {key.service}, such as {named}. They may keep its values for now,"
+        " but will lack them after a restart"
+    )
 
 
 async def _change(context: ReviewContext, asked: pb.ReviewedItem) -> ItemChange | None:
