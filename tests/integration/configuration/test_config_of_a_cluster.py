@@ -1,4 +1,4 @@
-"""Secrets and approval in clusters of real processes, whichever node is asked or killed."""
+"""Secrets, approval and waits in clusters of real processes, whichever node is asked or killed."""
 
 from __future__ import annotations
 
@@ -8,8 +8,10 @@ from pathlib import Path
 
 import httpx
 import pytest
-from support.clusters import is_whole, until_status
+from support.clusters import Cluster, is_whole, until_status
+from support.forked import run_forked
 from support.guarded_clusters import Guarded, init, play
+from support.waiting import wait_until
 
 from ssgovern.sdk.client.operating.access import AccessAdministration
 
@@ -89,3 +91,25 @@ def test_somebody_else_approves_at_another_node(tmp_path: Path) -> None:
                     assert (await approver.configuration.approve(name, number)).version
 
     play(cluster, program)
+
+
+@pytest.mark.timeout(240)
+def test_a_wait_says_that_it_misses_the_clients_of_a_dead_node(tmp_path: Path) -> None:
+    """Regression: it reported only that no program follows the item."""
+    cluster = Cluster(tmp_path, 3)
+
+    async def formed() -> None:
+        async with cluster.connect() as registry:
+            await until_status(registry, is_whole(3))
+
+    def warnings() -> str:
+        words = f"config publish - --as a.txt --wait 5 --timeout 60 -s {cluster.addresses[0]}"
+        return run_forked(*words.split(), typed="1").stderr
+
+    cluster.start()
+    try:
+        asyncio.run(formed())
+        cluster.nodes[3].kill(signal.SIGKILL)
+        wait_until(lambda: "node 3 is down" in warnings(), warnings, 120)
+    finally:
+        cluster.kill()

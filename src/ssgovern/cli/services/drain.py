@@ -174,6 +174,7 @@ async def drain(
             timeout=wait_s,
             on_progress=None if target.json else print_unconfirmed,
         )
+        warn_of_dead_nodes(registry)
     code = report(target, release)
     if deregister and release.complete and release.gone is None:
         if not target.json:
@@ -212,6 +213,7 @@ async def release_instance(
         timeout=wait_s,
         on_progress=None if target.json else print_unconfirmed,
     )
+    warn_of_dead_nodes(registry)
     if not release.removed:
         await print_group_advice(target, registry, service)
     return report(target, release)
@@ -288,6 +290,17 @@ def print_unconfirmed(delivery: Delivery) -> None:
     """Print the subscribers and nodes that have not confirmed yet."""
     if delivery.lacking_total or delivery.unanswered:
         click.echo(f"waiting: {missing(delivery)}", err=True)
+
+
+def warn_of_dead_nodes(registry: Registry) -> None:
+    """Say after a wait that it has not covered the clients that have just lost their node."""
+    shard_map = registry._session.map
+    if dead := [str(each) for each in sorted(shard_map.nodes) if not shard_map.is_live(each)]:
+        click.echo(
+            f"warning: node {', '.join(dead)} is down. If that began within the last minute, its"
+            " clients may not have reconnected yet: they are not counted, and lack the change.",
+            err=True,
+        )
 
 
 def missing(delivery: Delivery) -> str:

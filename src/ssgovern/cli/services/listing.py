@@ -44,11 +44,18 @@ async def services(target: Target, prefix: str) -> int:
     async with connected(target) as registry:
         found = await registry.services(prefix, group=target.group)
         if not (found or target.json):
+            where = f" that start with {prefix!r}" if prefix else ""
+            click.echo(
+                f"No services{where} in namespace {target.namespace}. Register one:"
+                " ss-govern register orders --port 8080",
+                err=True,
+            )
             await print_namespace_advice(
                 registry,
                 lambda other: other.services(prefix, group=target.group),
                 "Another namespace has such services.",
             )
+            return EXIT_OK
     if target.json:
         rows = [
             {
@@ -62,14 +69,6 @@ async def services(target: Target, prefix: str) -> int:
             for summary in found
         ]
         print_json({"services": rows})
-        return EXIT_OK
-    if not found:
-        where = f" that start with {prefix!r}" if prefix else ""
-        click.echo(
-            f"No services{where} in namespace {target.namespace}. Register one:"
-            " ss-govern register orders --port 8080",
-            err=True,
-        )
         return EXIT_OK
     print_table(
         ("SERVICE", "GROUP", "INSTANCES", "AVAILABLE", "REVISION"),

@@ -35,7 +35,7 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import visible
-from ssgovern.cli.services.drain import missing
+from ssgovern.cli.services.drain import missing, warn_of_dead_nodes
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import check_name
 from ssgovern.model.topics import SCHEMA
@@ -185,4 +185,5 @@ async def apply(
             if not delivery.complete:
                 click.echo(f"{visible(name)}: {missing(delivery)}", err=True)
                 code = EXIT_FAILED
+        warn_of_dead_nodes(registry)
         return code

@@ -58,7 +58,12 @@ from ssgovern.cli.output import (
     toned,
     visible,
 )
-from ssgovern.cli.services.drain import missing, print_unconfirmed, show_subscribers
+from ssgovern.cli.services.drain import (
+    missing,
+    print_unconfirmed,
+    show_subscribers,
+    warn_of_dead_nodes,
+)
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.documents import audience_to_wire
@@ -302,6 +307,7 @@ async def _wait(target: Target, registry: Registry, name: str, wait_s: float) ->
     if not delivery.complete:
         click.echo(f"Not every program has it: {missing(delivery)}.", err=True)
         return EXIT_FAILED
+    warn_of_dead_nodes(registry)
     if not delivery.subscribers:
         place = f"{name} in {target.namespace}/{target.group_name}"
         click.echo(

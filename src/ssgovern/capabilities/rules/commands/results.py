@@ -27,7 +27,7 @@ from ssgovern.capabilities.rules.store import (
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
-from ssgovern.cli.services.drain import missing, print_warnings
+from ssgovern.cli.services.drain import missing, print_warnings, warn_of_dead_nodes
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
@@ -124,6 +124,7 @@ async def finish(
                     clients = counted(len(programs), "client")
                     click.echo(f"{visible(name.title)}: received by {clients}")
                 print_warnings(name.title, following)
+        warn_of_dead_nodes(store.registry)
         if received > LISTED_MAX and not target.json:
             click.echo(f"{counted(received - LISTED_MAX, 'more document')}: received")
     # A trial reaches only some processes, so its wait confirms nothing about the others.
