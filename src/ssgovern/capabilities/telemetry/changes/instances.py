@@ -369,7 +369,7 @@ def _deployment(
     source: str, key: ServiceKey, version: str, time_ms: int, command: str = ""
 ) -> SystemChange:
     what = Text(f"version {version} started", f"版本 {version} 已启动")
-    text = what if version else Text("instances started", "实例已启动")
+    text = what if version else Text("instances registered", "实例已注册")
     return SystemChange(
         id=f"{source}:{key.namespace}/{key.service}#{version}",
         time_ms=time_ms,
