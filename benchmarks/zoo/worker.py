@@ -16,8 +16,10 @@ import ssgovern
 
 def main(release: str, version: str) -> None:
     (queue := Path(f"{release}.queue")).mkdir(exist_ok=True)
+    # Kombu's worker exits if it finds a half-written message, so the sender moves whole ones in.
+    (outbox := Path(f"{release}.outbox") if version == "sender" else queue).mkdir(exist_ok=True)
     app = import_module("celery").Celery(release, broker="filesystem://")
-    folders = {"data_folder_in": str(queue), "data_folder_out": str(queue)}
+    folders = {"data_folder_in": str(queue), "data_folder_out": str(outbox)}
     app.conf.broker_transport_options = {
         **folders,
         "control_folder": f"{release}.control",
@@ -36,6 +38,8 @@ def main(release: str, version: str) -> None:
         return
     for account in itertools.count():
         task.delay(account)
+        for message in outbox.iterdir():
+            message.rename(queue / message.name)
         time.sleep(0.2)
 
 
