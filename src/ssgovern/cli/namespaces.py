@@ -9,18 +9,18 @@ from contextlib import suppress
 import click
 
 from ssgovern.cli.doctor.visit import namespaces_of
+from ssgovern.cli.options import Target
 from ssgovern.cli.output import visible
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.sdk.client.capability import in_namespace
 from ssgovern.sdk.client.registry import Registry
 
-_PATIENCE_S = 2.0
 _NAMED_MAX = 3
 
 
 async def print_namespace_advice(
-    registry: Registry, find: Callable[[Registry], Awaitable[object]], sentence: str
+    target: Target, registry: Registry, find: Callable[[Registry], Awaitable[object]], sentence: str
 ) -> None:
     """Name the namespaces in which `find` succeeds. Only those with services are searched."""
     if registry.namespace != DEFAULT_NAMESPACE:
@@ -28,7 +28,7 @@ async def print_namespace_advice(
     found: list[str] = []
     # The command's own work is done, and a hint must neither fail it nor hold it up.
     with suppress(SsGovernError, TimeoutError):
-        async with asyncio.timeout(_PATIENCE_S):
+        async with asyncio.timeout(target.hint_timeout_s):
             for name in await namespaces_of(registry):
                 if name != DEFAULT_NAMESPACE and len(found) < _NAMED_MAX:
                     with suppress(NotFoundError, PermissionDeniedError):

@@ -43,6 +43,11 @@ class Target:
         return self.group or DEFAULT_GROUP
 
     @property
+    def hint_timeout_s(self) -> float:
+        """The time for a look-up that only gives a hint, and must not delay a command for long."""
+        return self.timeout_s / 4
+
+    @property
     def place(self) -> str:
         """The options that a suggested command needs for this namespace and group."""
         return place_options(self.namespace, self.group_name)

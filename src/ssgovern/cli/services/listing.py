@@ -51,6 +51,7 @@ async def services(target: Target, prefix: str) -> int:
                 err=True,
             )
             await print_namespace_advice(
+                target,
                 registry,
                 lambda other: other.services(prefix, group=target.group),
                 "Another namespace has such services.",

@@ -19,9 +19,6 @@ from ssgovern.model.names import place_options
 from ssgovern.sdk.client.operating.namesakes import other_registrations
 from ssgovern.sdk.client.registry import Registry
 
-_PATIENCE_S = 3.0
-"""The search needs every shard, and must not hold up a drain during an outage."""
-
 
 async def print_other_ports(
     target: Target, registry: Registry, service: str, instance_id: str, *, is_enabled: bool
@@ -29,7 +26,7 @@ async def print_other_ports(
     """Warn of each port on an instance's host that will not be in the instance's new state."""
     key = ServiceKey(target.namespace, target.group_name, service)
     try:
-        async with asyncio.timeout(_PATIENCE_S):
+        async with asyncio.timeout(target.hint_timeout_s):
             found = await _other_ports(registry, key, instance_id)
     except (InvalidArgumentError, PermissionDeniedError):
         # The change itself reports a wrong name, and needs no right to read.

@@ -283,6 +283,7 @@ async def publish(
         print_published(target, name, version, before)
         if before is None:
             await print_namespace_advice(
+                target,
                 registry,
                 lambda other: _present(other, target, name),
                 f"warning: {name} is new in the namespace default, but exists in another one.",
