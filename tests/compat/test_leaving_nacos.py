@@ -1,6 +1,6 @@
 """A company leaves a real Nacos 2 as the tutorial says, and no application is edited or restarted.
 
-`STOCK=go,java14` selects applications, `SIZE=0.02` shrinks the reference company, and `WAIT_S=30`
+`STOCK=go,java14` selects applications, `SIZE=0.3` sizes the reference company, and `WAIT_S=30`
 fails sooner. Times are reported and not asserted. All logs are in pytest's temporary folder.
 """
 
@@ -45,6 +45,8 @@ from benchmarks.company.plan import Company
 pytestmark = pytest.mark.timeout(3600)
 
 _APPLICATIONS = "alibaba,boot2,go,python,java14"
+_SIZE = 0.3 if (os.cpu_count() or 1) >= 4 else 0.1
+"""At 0.3, Nacos needs a core of its own to take its clients back, as the tutorial says."""
 _WATCH_S = 55
 """Longer than the bridge holds a copy, and than either side keeps a silent client's instance."""
 
@@ -80,7 +82,7 @@ def site(tmp_path: Path) -> Iterator[LeavingSite]:
         if reason := hosts.build():
             pytest.skip(f"may not make a network: {reason}")
         stack.enter_context(hosts.on(OPERATOR))
-        company = Company(float(os.environ.get("SIZE", "0.3")))
+        company = Company(float(os.environ.get("SIZE", _SIZE)))
         yield LeavingSite(hosts, tmp_path, applications, company, stack)
 
 
