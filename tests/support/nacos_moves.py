@@ -458,8 +458,14 @@ def survive_failures(move: Move, unused_port: int) -> None:
     assert "no bridge has run for nacos/127.0.0.1" in done.stderr
     assert everything() == expected
 
-    done = move.run("migrate", "bridge", move.url, "--name", "a", "--remove-copies")
-    assert done.returncode == 0, done
+    # The removal waits for a running bridge, and then for the session of the killed one.
+    with move.bridge("--name", "a") as bridge:
+        move.until(lambda: move.printed().count("keeping all of Nacos"), 2)
+        with move.bridge("--name", "a", "--remove-copies") as removal:
+            move.says("waiting for the bridge to stop")
+            assert everything() == expected
+            bridge.kill()
+            assert removal.wait() == 0, move.printed()
     move.until(everything, [[(8001, False)], [], [], [(8002, False)], "1", "1"])
     assert "copied from" not in move.run("doctor").stdout
 

@@ -190,10 +190,10 @@ async def _dry_run(opened: _Opened) -> int:
 async def _remove_copies(opened: _Opened) -> int:
     move, progress = opened.move, opened.progress
     await ending.require_known(move)
-    if await move.register.count_running():
-        raise click.UsageError("a bridge is running, and would write the copies again; stop it")
     # A wrong password or address must fail before anything is removed.
     await opened.server.is_v3()
+    if not await ending.wait_for_bridges(move, progress):
+        raise click.UsageError("a bridge is running, and would write the copies again; stop it")
     await move.bridge.remove_copies()
     if not (progress.problems or move.is_dry):
         await move.register.remove_report()
@@ -219,7 +219,8 @@ async def _count_obstacles(target: Target, opened: _Opened, *, force: bool) -> i
 async def _finish(opened: _Opened) -> int:
     move, client, progress = opened.move, opened.client, opened.progress
     await move.register.note_finished()
-    await ending.wait_for_bridges(move, progress)
+    if not await ending.wait_for_bridges(move, progress):
+        raise click.ClickException("a bridge still runs; stop it, and run this command again.")
     adopted = await ending.adopt_persistent(move, client, progress)
     progress.note(await stop_issuing(await client.registry()))
     try:

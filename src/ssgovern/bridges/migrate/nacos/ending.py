@@ -36,15 +36,16 @@ async def require_known(move: NacosMove) -> None:
         )
 
 
-async def wait_for_bridges(move: NacosMove, progress: BridgeProgress) -> None:
-    """Wait until no bridge of this move runs. Raises ClickException if one keeps running."""
+async def wait_for_bridges(move: NacosMove, progress: BridgeProgress) -> bool:
+    """Wait until no bridge of this move runs. Return False if one keeps running."""
     deadline_s = asyncio.get_running_loop().time() + _STOP_S_MAX
     while await move.register.count_running():
         progress.problem("running", "waiting for the bridge to stop")
         if asyncio.get_running_loop().time() > deadline_s:
-            raise click.ClickException("a bridge still runs; stop it, and run this command again.")
+            return False
         await asyncio.sleep(_POLL_S)
     progress.solved("running")
+    return True
 
 
 async def adopt_persistent(move: NacosMove, client: ClusterClient, progress: BridgeProgress) -> int:
