@@ -110,8 +110,8 @@ async def instances(trials: Mapping[str, Trial], *, is_grpc: bool) -> AsyncItera
         assert request.transport is not None
         connection = request.transport
         trial = trials[request.headers.get("x-trial") or request.path[1:]]
-        peer = connection.get_extra_info("peername")
-        status = await trial.receive(instance, request.headers.get("x-call", ""), peer)
+        # The caller's address would not identify the connection, because the kernel reuses ports.
+        status = await trial.receive(instance, request.headers.get("x-call", ""), connection)
         if status == RESET:
             connection.abort()
         return web.Response(status=status or 500, text=instance)
