@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from spring_programs import START_S, Program, SpringSite, needs_spring, route_to_stock, spring_site
@@ -55,18 +56,20 @@ def test_the_starters_ca_is_enough_for_sentinel(spring: SpringSite) -> None:
         assert "may accept any certificate" in program.said()
 
 
-def test_a_wrong_ca_is_refused_and_the_application_runs(spring: SpringSite) -> None:
+def test_a_wrong_ca_is_refused_and_the_application_runs(spring: SpringSite, tmp_path: Path) -> None:
     """Regression: Nacos's client ignored the CA, and sent the token to any server."""
     wrong = Papers(spring.site.path / "wrong", "another CA").ca
+    # Nacos's client would fall back on the rules that an earlier test has left in its snapshot.
+    fresh = f"-DJM.SNAPSHOT.PATH={tmp_path}"
     with spring.programs_of_a_test():
-        program = edge(spring, f"{_TLS}.trustCollectionChainPath=file:{wrong}")
+        program = edge(spring, f"{_TLS}.trustCollectionChainPath=file:{wrong}", fresh)
 
         def logged() -> str:
             files = spring.site.path.glob("logs/nacos/*.log")
             return program.said() + "".join(each.read_text() for each in files)
 
         wait_until(lambda: "SSLHandshakeException" in logged(), logged, START_S)
-        assert get(program.port, "/shop")[0] == 503
         # By then the client has tried to log a failed request with its headers.
         wait_until(lambda: "Client not connected" in logged(), logged, START_S)
+        assert get(program.port, "/shop")[0] == 503
         assert not [each for each in logged().splitlines() if spring.token in each]
