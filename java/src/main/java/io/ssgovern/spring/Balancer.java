@@ -224,6 +224,10 @@ final class Balancer implements ReactorServiceInstanceLoadBalancer {
   static String reason(String service, Target target, String rule) {
     if (target == Target.UNKNOWN) {
       return "no node has sent the instances of " + service + "; see \"cannot follow\" in this log";
+    } else if (target.hasOnlyDubbo()) {
+      return service
+          + " has only Dubbo's instances, which get no HTTP calls; if a Triple port also serves"
+          + " HTTP, add ssg-http=true to the provider's DUBBO_LABELS";
     } else if (!rule.isEmpty()) {
       return rule + " says `otherwise: fail`, and finds no instance of " + service;
     }

@@ -187,6 +187,11 @@ final class Target {
     return later.at(nowMs);
   }
 
+  /** Whether the service has instances, and none of them serves HTTP. */
+  boolean hasOnlyDubbo() {
+    return instances.isEmpty() && !source.get("instances").list(each -> each).isEmpty();
+  }
+
   /** Returns the same rules with other instances. */
   Target with(List<Instance> others, long nowMs) {
     return new Target(source, nowMs, others);

@@ -59,7 +59,9 @@ class InputTest {
     Object service =
         Json.object(
             "instances", Arrays.asList(Json.object("port", 80, "weight", 1, "labels", labels)));
-    assertEquals(expected, new Target(Json.parse(Json.write(service)), 0).instances.size());
+    Target target = new Target(Json.parse(Json.write(service)), 0);
+    assertEquals(expected, target.instances.size());
+    assertEquals(expected == 0, Balancer.reason("stock", target, "").contains("ssg-http=true"));
   }
 
   @Test
