@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -11,6 +12,10 @@ from real_nacos import RealNacos, real_nacos
 from support import nacos_moves
 from support.nacos_moves import Move
 from support.ports import free_port
+
+from ssgovern.bridges.migrate.nacos.reader import NacosReader
+from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
 
 _NO_V1 = {"nacos.core.api.compatibility.client.enabled": "false"}
 
@@ -44,3 +49,22 @@ def test_failures_delete_nothing(move: Move) -> None:
 def test_the_bridge(move: Move, scenario: Callable[[Move], None]) -> None:
     """Each scenario states its own property."""
     scenario(move)
+
+
+def test_many_namespaces_do_not_overflow_nacoss_queue_of_listings(move: Move) -> None:
+    """This comes last, because its namespaces would slow the other tests' bridges down."""
+    namespaces = [f"{move.namespace}-{number}" for number in range(40)]
+    for each in namespaces:
+        move.old.namespace = each
+        move.old.publish("a.yaml", "a: 1")
+
+    async def list_often() -> None:
+        http = OldRegistryHttp("Nacos", parse_servers(move.url, 0, ""), 60, None)
+        reader = NacosReader(NacosServer(http, "nacos:nacos"))
+        try:
+            for _ in range(10):
+                assert {key.namespace for key in await reader.items(namespaces)} == {*namespaces}
+        finally:
+            await http.close()
+
+    asyncio.run(list_often())

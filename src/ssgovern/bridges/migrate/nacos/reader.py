@@ -45,6 +45,8 @@ IN_TURN = 20
 _ONE_PAGE = {"pageNo": "1", "pageSize": "1000000"}
 """Pages of services would overlap or leave gaps, because Nacos cuts them from a changing set."""
 _PAGE_SIZE, _PAGES_MAX = 500, 1_000
+_ITEM_LISTINGS_AT_ONCE = 2
+"""Nacos 3 answers 503 if four listings of items already wait, and its console shares that queue."""
 _CHANGING = ("content", "md5", "appName")
 _NOT_FOUND_V3 = b"20004"
 
@@ -152,7 +154,7 @@ class NacosReader:
 
     async def items(self, namespaces: Iterable[str]) -> dict[NacosKey, ItemState]:
         """Return the items of some namespaces, with their attributes and beta releases."""
-        listed = await for_each(namespaces, self._list_items)
+        listed = await for_each(namespaces, self._list_items, _ITEM_LISTINGS_AT_ONCE)
         rows = {key: row for each in listed for key, row in each.items()}
         self._items = {key: it for key, it in self._items.items() if key in rows}
         due = dict.fromkeys(islice(self._items, IN_TURN))
