@@ -110,6 +110,8 @@ def test_no_push_is_repeated_while_its_acknowledgement_may_be_queued(
 ) -> None:
     """Regression: a node that was behind sent its pushes again, and fell further behind."""
     monkeypatch.setattr(nacos_limits, "NACOS_ACKNOWLEDGE_MS", 100)
+    # Neither client has a push pending, so the timer would otherwise pass both over.
+    monkeypatch.setattr(server.GrpcConnection, "needs_timer", lambda *_: True)
     swept: list[NacosSession] = []
     monkeypatch.setattr(NacosSession, "repeat_overdue", lambda self, _: swept.append(self))
 
