@@ -2,7 +2,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>io.ssgovern</groupId>
   <artifactId>ss-govern-spring-boot-starter</artifactId>
-  <version>0.7.0</version>
+  <version>0.8.0-SNAPSHOT</version>
   <description>Discovery, lanes, routes and lossless restarts for Spring Cloud</description>
 
   <properties>
