@@ -333,6 +333,9 @@ NEEDS = {
 }
 """What a rule needs to meet an enforcer's conditions."""
 VARIANTS = {
+    ("gRPC", "lane.enter.at"): Probe(
+        "lane", f"{_LANE}, {_ENTER.replace('web', 'other')}", "enter: {at: web}", goes_to_b
+    ),
     ("Sentinel", "breaker.longest"): breaker("longest: 1m", "longest: 2s", flaky(pauses)),
     ("Dubbo", "call.balance.by"): Probe("call", _RANDOM, "balance: {by: round-robin}", alternates),
     ("Dubbo", "call.retry.attempts"): Probe(

@@ -129,6 +129,45 @@ def test_an_entrance_needs_a_process_that_sees_the_request(
     assert bool(found.enforcing) == (not expected)
 
 
+_BOTH = (*reported_by("sidecar"), *reported_by("grpc"))
+
+
+@pytest.mark.parametrize(
+    ("at", "features", "expected"),
+    [
+        ("gateway", reported_by("grpc"), "unknown grpc-lane"),
+        ("gateway", _BOTH, "unknown grpc-lane"),
+        ("gateway", reported_by("sidecar"), "enforced"),
+        ("web", reported_by("grpc"), "partly-enforced partly-supported"),
+        ("'w*'", _BOTH, "partly-enforced partly-supported"),
+        ("web", (*_BOTH, *reported_by("sidecar", serves="web")), "unknown grpc-lane"),
+    ],
+)
+def test_a_grpc_caller_is_blamed_only_for_its_own_entrance_and_never_confirms_a_lane(
+    at: str, features: tuple[str, ...], expected: str
+) -> None:
+    """Regression: the status blamed `enter`, which was the gateway's job, and hid a lost lane."""
+    lane = check_text(f"{{kind: lane, name: gray, enter: [{{at: {at}}}]}}").document
+    callers = [client("web (proxy)", features=features)]
+    evidence = ServiceEvidence(
+        service="orders",
+        rules=RuleSet.of([lane], 0),
+        instances=[A],
+        followers=callers,
+        subscribers=callers,
+    )
+    found = RuleStatus.of("r", process_statuses(lane.rules[0], lane, evidence))
+    assert " ".join((found.status, *(each.cause for each in found.shortfalls))) == expected
+
+
+def test_a_grpc_caller_never_confirms_a_rule_that_matches_a_lane() -> None:
+    """Such a rule depends on the same header as the lane itself."""
+    callers = [client("web (proxy)", features=reported_by("grpc"))]
+    rule = "{match: {not: {lane: gray}}, to: {version: v1}}"
+    assert outcome("route", rule, callers=callers) == "unknown grpc-lane"
+    assert outcome("route", "{to: {version: v1}}", callers=callers) == "enforced"
+
+
 def test_a_limit_for_a_name_that_another_group_lacks_is_not_idle() -> None:
     """Regression: a Sentinel gateway's limit in the application's group did nothing, in silence."""
     rule = "{rate: 2/s, at: caller}"

@@ -125,8 +125,8 @@ def follower_rows(
     read = [each.document for each in documents if each.document]
     needed = {name for each in read for name in features_of(each)}
 
-    def lacked(features: Sequence[str]) -> list[str]:
-        gaps = {gap.name for each in read for gap in unobeyed(each, features)}
+    def lacked(features: Sequence[str], service: str) -> list[str]:
+        gaps = {gap.name for each in read for gap in unobeyed(each, features, service)}
         return sorted((needed - {*features}) | gaps)
 
     rows = [
@@ -135,7 +135,7 @@ def follower_rows(
             # A client with a higher version is not outdated: that version is on trial, or was
             # published after this page's data was read.
             [title for title, used in each.versions.items() if used < present.get(title, 0)],
-            lacked(each.client.features) if each.client.features else [],
+            lacked(each.client.features, each.client.service) if each.client.features else [],
         )
         for each in sorted(followers, key=lambda each: each.client.client_name)
     ]

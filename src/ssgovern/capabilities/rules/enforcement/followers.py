@@ -64,7 +64,7 @@ async def unable_clients(
     found += [
         OutdatedClient(each, f"it cannot obey {', '.join(map(str, gaps))}")
         for each in following
-        if (gaps := unobeyed(document, each.features))
+        if (gaps := unobeyed(document, each.features, each.service))
     ]
     if may_read is not None and not may_read(
         ServiceKey(store.registry.namespace, store.group, document.service)

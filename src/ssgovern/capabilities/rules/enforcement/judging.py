@@ -24,6 +24,7 @@ from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.sdk.rules.enforcers import reports
 from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
+from ssgovern.sdk.rules.enforcers.grpc import GRPC
 from ssgovern.sdk.rules.enforcers.sdk import SDK, features_of
 from ssgovern.sdk.rules.enforcers.starter import CLOSABLE_GAPS, DUBBO_LANES, STARTER
 from ssgovern.sdk.rules.enforcers.support import Gap
@@ -43,6 +44,7 @@ from ssgovern.sdk.rules.language.model import (
     Rule,
     RuleDocument,
     SwitchRule,
+    matches_of,
 )
 
 _NOTICEABLY_LATE_S = 3.0
@@ -144,7 +146,7 @@ def _of_follower(
     [rule], name = alone.rules, name_of(client)
     if unknown := features_of(alone) - {*client.features}:
         return ProcessStatus(name, "too-old", ", ".join(sorted(unknown)))
-    gaps = reports.unobeyed(alone, client.features)
+    gaps = reports.unobeyed(alone, client.features, client.service)
     if gaps and _is_void(rule, gaps):
         return _of_gaps(client, gaps, "setting-off", "unsupported")
     report = evidence.reports.get(alone.title, {}).get(client.session_id)
@@ -319,7 +321,9 @@ def _of_callers(
         elif roles.calling_as("") in client.roles and not _fits(rule, ""):
             yield ProcessStatus(name_of(client), "anonymous-caller")
         else:
-            yield _of_follower(client, alone, evidence)
+            status = _of_follower(client, alone, evidence)
+            is_unseen = _needs_lane(rule) and GRPC in reports.enforcers_of(client.features)
+            yield status._replace(cause="grpc-lane") if is_unseen and not status.cause else status
     yield from _of_dubbo_groups(rule, evidence)
     if evidence.instances:
         if not (rule.match.rpc and evidence.dubbo_groups and _is_for_dubbo(rule)):
@@ -329,6 +333,11 @@ def _of_callers(
     ):
         # Dubbo 2.7 registers only its interfaces, so its application has no instances.
         yield ProcessStatus("", "dubbo-replaced", item)
+
+
+def _needs_lane(rule: Rule) -> bool:
+    """Whether a rule works only if the caller knows the lane of each call."""
+    return isinstance(rule, LaneRule) or any(each.lane for each in matches_of(rule))
 
 
 def _is_for_dubbo(rule: Rule) -> bool:

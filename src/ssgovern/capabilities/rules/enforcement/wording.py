@@ -157,6 +157,19 @@ CAUSES = {
             "如需精确的超时，请在程序中设置 deadline，或使用 SDK 的 channel",
         ),
     ),
+    "grpc-lane": ShortfallCause(
+        "unknown",
+        Text(
+            "a gRPC call stays in its lane only if the program puts `baggage` into the call's"
+            " metadata, which ss-govern cannot see",
+            "只有程序把 `baggage` 放入调用的元数据，gRPC 调用才会留在泳道中，"
+            "而 ss-govern 看不到这一点",
+        ),
+        Text(
+            "In Go, OpenTelemetry adds it too late, so use the interceptors from the guide to gRPC",
+            "在 Go 中，OpenTelemetry 添加得太晚，因此请使用 gRPC 指南中的拦截器",
+        ),
+    ),
     "too-few-instances": ShortfallCause(
         "partly-enforced",
         Text(

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
 from typing import Literal
 from zlib import crc32
 
@@ -17,8 +18,10 @@ from ssgovern.sdk.rules.enforcers.sdk import KNOWN_FEATURES, SDK
 from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
 from ssgovern.sdk.rules.enforcers.starter import CLOSABLE_GAPS, DUBBO_LANES, STARTER
 from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
+from ssgovern.sdk.rules.language.matching import compile_patterns
 from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
+    LaneRule,
     LimitRule,
     Rule,
     RuleDocument,
@@ -99,8 +102,16 @@ def serving(service: str) -> str:
     return "at-callee" if service == EVERY_SERVICE else f"of-{crc32(ascii(service).encode()):x}"
 
 
-def unobeyed(document: RuleDocument, reported: Collection[str]) -> list[Gap]:
-    """Return what a client that reports these features cannot obey in a document."""
+def unobeyed(document: RuleDocument, reported: Collection[str], service: str) -> list[Gap]:
+    """Return what a client of a service, which reports these features, cannot obey."""
+
+    def own_part(rule: Rule, enforcer: Enforcer) -> Rule:
+        if not isinstance(rule, LaneRule):
+            return rule
+        # An Envoy that receives the program's requests puts them into the lane for its gRPC calls.
+        is_done = enforcer is GRPC and serving(service) in reported
+        own = (each for each in rule.enter if compile_patterns(each.at)(service))
+        return replace(rule, enter=() if is_done else tuple(own))
 
     def is_its_task(rule: Rule) -> bool:
         if not isinstance(rule, LimitRule):
@@ -116,7 +127,7 @@ def unobeyed(document: RuleDocument, reported: Collection[str]) -> list[Gap]:
                 and (enforcer is SDK or is_its_task(rule))
                 and not (enforcer is GRPC and is_incoming)
             ):
-                gaps |= {each.name: each for each in enforcer.gaps_in(rule)}
+                gaps |= {each.name: each for each in enforcer.gaps_in(own_part(rule, enforcer))}
     for name in (each for each in CLOSABLE_GAPS if each in gaps and each in reported):
         if clients := values_of(f"no-{name}", reported):
             # It is obeyed in the program's other HTTP clients, so no field is lost.
