@@ -1,5 +1,10 @@
 package io.ssgovern.spring;
 
+import io.ssgovern.spring.sentinel.SentinelSetup;
+import io.ssgovern.spring.sentinel.TokenFilter;
+import io.ssgovern.spring.settings.Leftovers;
+import io.ssgovern.spring.settings.Libraries;
+import io.ssgovern.spring.settings.Settings;
 import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
@@ -19,9 +24,6 @@ import org.springframework.util.ClassUtils;
  * <p>An initializer, because Spring's conditions read some of them before any bean exists.
  */
 final class AutoSetup implements ApplicationContextInitializer<ConfigurableApplicationContext> {
-  static final String SETTING = "ssgovern.auto-setup";
-  static final String TRUST_LANE = "ssgovern.trust-lane";
-  static final String REACTIVE_GATEWAY = "org.springframework.cloud.gateway.filter.GlobalFilter";
   private static final String DUBBO_LABELS = "dubbo.labels";
 
   /** Each Actuator endpoint that shows settings without masking them, with their prefixes. */
@@ -31,41 +33,24 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
     {"sentinel", "spring.cloud.sentinel"}
   };
 
-  static boolean isOn(Environment environment) {
-    Binder binder = Binder.get(environment);
-    return binder.bind(SETTING, Boolean.class).orElse(false)
-        && binder.bind("ssgovern.enabled", Boolean.class).orElse(true)
-        && binder.bind("spring.cloud.discovery.enabled", Boolean.class).orElse(true);
-  }
-
-  static boolean isGateway() {
-    return ClassUtils.isPresent(REACTIVE_GATEWAY, null)
-        || ClassUtils.isPresent(
-            "org.springframework.cloud.gateway.server.mvc.filter.HttpHeadersFilter", null);
-  }
-
-  /** Returns a setting in any of Spring's spellings, or an empty text. */
-  static String text(Environment environment, String property) {
-    return Binder.get(environment).bind(property, String.class).orElse("");
-  }
-
   @Override
   public void initialize(ConfigurableApplicationContext context) {
     ConfigurableEnvironment environment = context.getEnvironment();
     // The context of bootstrap.yml does not have the application's other settings yet.
-    if (!isOn(environment) || environment.getPropertySources().contains("bootstrap")) {
+    if (!Settings.isOn(environment, Settings.AUTO_SETUP)
+        || environment.getPropertySources().contains("bootstrap")) {
       return;
     }
     Map<String, Object> derived = new LinkedHashMap<>(Leftovers.adopted(environment));
-    if (isGateway() && !Leftovers.isSet(environment, TRUST_LANE)) {
-      derived.put(TRUST_LANE, "false");
+    if (Libraries.isGateway() && !Settings.isSet(environment, Settings.TRUST_LANE)) {
+      derived.put(Settings.TRUST_LANE, "false");
     }
-    environment.getPropertySources().addLast(new MapPropertySource(SETTING, derived));
-    if (ClassUtils.isPresent(LibraryHooks.DUBBO_3, null)
-        && !Leftovers.isSet(environment, DUBBO_LABELS)) {
+    environment.getPropertySources().addLast(new MapPropertySource(Settings.AUTO_SETUP, derived));
+    if (ClassUtils.isPresent(Libraries.DUBBO_3, null)
+        && !Settings.isSet(environment, DUBBO_LABELS)) {
       derived.put(DUBBO_LABELS, dubboLabels(environment));
     }
-    String own = text(environment, "ssgovern.token");
+    String own = Settings.text(environment, "ssgovern.token");
     String token = (own.isEmpty() ? environment.getProperty("SS_GOVERN_TOKEN", "") : own).trim();
     if (!token.isEmpty()) {
       derived.putAll(endpointsOff(environment, token));
@@ -76,7 +61,7 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
     completeDubboAddress(environment);
     if (!derived.isEmpty()) {
       // Without values, because Spring Boot Admin keeps a password in the metadata.
-      LogFactory.getLog(AutoSetup.class).info(SETTING + " sets " + derived.keySet());
+      LogFactory.getLog(AutoSetup.class).info(Settings.AUTO_SETUP + " sets " + derived.keySet());
     }
     new SentinelSetup(environment, name -> ClassUtils.isPresent(name, null)).addTo(context);
   }
@@ -86,12 +71,12 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
    */
   private static void completeDubboAddress(ConfigurableEnvironment environment) {
     String name = "dubbo.registry.address";
-    String address = text(environment, name);
+    String address = Settings.text(environment, name);
     if (address.startsWith("nacos://")
         && (address.matches(".*[?&]group=.*")
-            || Leftovers.isSet(environment, "dubbo.registry.group"))
+            || Settings.isSet(environment, "dubbo.registry.group"))
         && !address.matches(".*[?&]namespace=.*")
-        && !Leftovers.isSet(environment, "dubbo.registry.parameters.namespace")) {
+        && !Settings.isSet(environment, "dubbo.registry.parameters.namespace")) {
       Object completed = address + (address.contains("?") ? "&" : "?") + "namespace=public";
       environment
           .getPropertySources()
@@ -107,11 +92,11 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
     Map<String, String> off = new LinkedHashMap<>();
     for (String[] endpoint : UNMASKED) {
       String prefix = "management.endpoint." + endpoint[0];
-      if (!Leftovers.isSet(environment, prefix)
+      if (!Settings.isSet(environment, prefix)
           && Stream.of(endpoint)
               .skip(1)
-              .flatMap(each -> Leftovers.namesUnder(environment, each).stream())
-              .anyMatch(each -> text(environment, each).contains(token))) {
+              .flatMap(each -> Settings.namesUnder(environment, each).stream())
+              .anyMatch(each -> Settings.text(environment, each).contains(token))) {
         off.put(prefix + (hasAccess ? ".access" : ".enabled"), hasAccess ? "none" : "false");
       }
     }
@@ -122,7 +107,7 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
   private static String dubboLabels(Environment environment) {
     SsGovernProperties settings =
         Binder.get(environment).bindOrCreate("ssgovern", SsGovernProperties.class);
-    Map<String, String> labels = SsGovernAutoConfiguration.labelsOf(settings, environment);
+    Map<String, String> labels = Settings.labelsOf(settings, environment);
     // Dubbo ignores a label without a value.
     return "application.version="
         + labels.getOrDefault("version", "")

@@ -1,5 +1,10 @@
 package io.ssgovern.spring;
 
+import io.ssgovern.spring.gateways.GatewayRoutes;
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.Daemons;
+import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.settings.StartupSettings;
 import java.lang.management.ManagementFactory;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
@@ -88,7 +93,7 @@ public class ConfigRefresh implements SmartApplicationListener {
     } else if (((ApplicationReadyEvent) event).getApplicationContext() == context) {
       ContextRefresher refresher = context.getBeanProvider(ContextRefresher.class).getIfUnique();
       if (refresher != null && !watches().isEmpty()) {
-        Follower.daemons("ssgovern-config").newThread(() -> follow(refresher)).start();
+        Daemons.named("ssgovern-config").newThread(() -> follow(refresher)).start();
       }
     }
   }
@@ -196,11 +201,16 @@ public class ConfigRefresh implements SmartApplicationListener {
     String name = context.getEnvironment().getProperty("spring.application.name", "spring");
     return Json.write(
         Json.object(
-            "name", name + " (Spring, " + process + ")",
-            "loaded", parsed(loaded),
-            "applied", parsed(applied),
-            "rejection", rejection,
-            "wait_ms", WAIT_MS));
+            "name",
+            name + " (Spring, " + process + ")",
+            "loaded",
+            parsed(loaded),
+            "applied",
+            parsed(applied),
+            "rejection",
+            rejection,
+            "wait_ms",
+            WAIT_MS));
   }
 
   private static List<Json> parsed(Map<String, String> watches) {

@@ -1,5 +1,6 @@
 package io.ssgovern.spring;
 
+import io.ssgovern.spring.dubbo.DubboHook;
 import org.apache.dubbo.common.extension.Activate;
 import org.apache.dubbo.rpc.Invocation;
 import org.apache.dubbo.rpc.Invoker;

@@ -1,5 +1,7 @@
 package io.ssgovern.spring;
 
+import io.ssgovern.spring.settings.Libraries;
+import io.ssgovern.spring.settings.Settings;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -17,7 +19,6 @@ import org.springframework.util.ClassUtils;
  * be absent.
  */
 final class LibraryHooks implements ImportSelector {
-  static final String DUBBO_3 = "org.apache.dubbo.common.deploy.ApplicationDeployer";
 
   private static final String SINCE_SPRING_6 = "org.springframework.aot.AotDetector";
 
@@ -33,21 +34,33 @@ final class LibraryHooks implements ImportSelector {
     List<String> hooks = new ArrayList<>();
     boolean isJakarta = ClassUtils.isPresent(SINCE_SPRING_6, null);
     if (isJakarta) {
-      Collections.addAll(hooks, "ServletHook", "FeignHook", "MvcGatewayHook");
+      Collections.addAll(
+          hooks, "servers.ServletHook", "clients.FeignHook", "gateways.MvcGatewayHook");
     } else {
-      Collections.addAll(hooks, "JavaxServletHook", "OldFeignHook");
+      Collections.addAll(hooks, "servers.JavaxServletHook", "OldFeignHook");
     }
-    Collections.addAll(hooks, "WebFluxHook", "RestClientHook", "WebClientHook", "GatewayHook");
-    if (ClassUtils.isPresent(DUBBO_3, null)) {
-      hooks.add("DubboHook");
+    Collections.addAll(
+        hooks,
+        "servers.WebFluxHook",
+        "clients.RestClientHook",
+        "clients.WebClientHook",
+        "gateways.GatewayHook");
+    if (ClassUtils.isPresent(Libraries.DUBBO_3, null)) {
+      hooks.add("dubbo.DubboHook");
     }
     if (!Binder.get(environment).bind("ssgovern.trust-lane", Boolean.class).orElse(true)) {
       Collections.addAll(
-          hooks, isJakarta ? "ServletClaims" : "JavaxServletClaims", "WebFluxClaims");
+          hooks,
+          isJakarta ? "servers.ServletClaims" : "servers.JavaxServletClaims",
+          "servers.WebFluxClaims");
     }
-    if (SpringRetries.areReplaced(environment)) {
+    if (Settings.isOn(environment, Settings.TIMEOUTS_AND_RETRIES)) {
       Collections.addAll(
-          hooks, "FeignAttempts", "RestClientAttempts", "WebClientAttempts", "GatewayAttempts");
+          hooks,
+          "FeignAttempts",
+          "clients.RestClientAttempts",
+          "clients.WebClientAttempts",
+          "gateways.GatewayAttempts");
     }
     return hooks.stream()
         .map(each -> LibraryHooks.class.getPackage().getName() + "." + each)

@@ -2,6 +2,7 @@ package io.ssgovern.spring;
 
 import feign.Capability;
 import feign.Client;
+import io.ssgovern.spring.clients.FeignRequests;
 import java.util.Collection;
 import java.util.Map;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;

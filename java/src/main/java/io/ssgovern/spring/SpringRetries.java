@@ -1,11 +1,10 @@
 package io.ssgovern.spring;
 
+import io.ssgovern.spring.settings.Settings;
 import java.util.Collections;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ApplicationContextInitializer;
 import org.springframework.context.ConfigurableApplicationContext;
-import org.springframework.core.env.Environment;
 import org.springframework.core.env.MapPropertySource;
 
 /**
@@ -14,20 +13,12 @@ import org.springframework.core.env.MapPropertySource;
  * <p>An initializer, because Spring's conditions read the setting before any bean exists.
  */
 final class SpringRetries implements ApplicationContextInitializer<ConfigurableApplicationContext> {
-  static final String SETTING = "ssgovern.timeouts-and-retries";
 
   private static final String SPRINGS = "spring.cloud.loadbalancer.retry.enabled";
 
-  static boolean areReplaced(Environment environment) {
-    Binder binder = Binder.get(environment);
-    return binder.bind(SETTING, Boolean.class).orElse(false)
-        && binder.bind("ssgovern.enabled", Boolean.class).orElse(true)
-        && binder.bind("spring.cloud.discovery.enabled", Boolean.class).orElse(true);
-  }
-
   @Override
   public void initialize(ConfigurableApplicationContext context) {
-    if (areReplaced(context.getEnvironment())) {
+    if (Settings.isOn(context.getEnvironment(), Settings.TIMEOUTS_AND_RETRIES)) {
       LogFactory.getLog(SpringRetries.class)
           .info(
               "call rules decide which failed calls are retried, instead of"
@@ -36,7 +27,9 @@ final class SpringRetries implements ApplicationContextInitializer<ConfigurableA
       context
           .getEnvironment()
           .getPropertySources()
-          .addFirst(new MapPropertySource(SETTING, Collections.singletonMap(SPRINGS, "false")));
+          .addFirst(
+              new MapPropertySource(
+                  Settings.TIMEOUTS_AND_RETRIES, Collections.singletonMap(SPRINGS, "false")));
     }
   }
 }

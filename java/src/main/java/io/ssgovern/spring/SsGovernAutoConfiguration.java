@@ -1,9 +1,25 @@
 package io.ssgovern.spring;
 
+import io.ssgovern.spring.balancer.Balancer;
+import io.ssgovern.spring.balancer.SwitchAnswers;
+import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.DiskCache;
+import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.nodes.Tls;
+import io.ssgovern.spring.registry.Discovery;
+import io.ssgovern.spring.registry.Heartbeats;
+import io.ssgovern.spring.registry.OwnRegistry;
+import io.ssgovern.spring.registry.Registrar;
+import io.ssgovern.spring.settings.Defaults;
+import io.ssgovern.spring.settings.Settings;
+import io.ssgovern.spring.settings.StartupSettings;
+import io.ssgovern.spring.threads.AsyncLanes;
+import io.ssgovern.spring.threads.BreakerLanes;
+import io.ssgovern.spring.threads.ExecutorLanes;
 import java.util.Arrays;
-import java.util.HashMap;
 import java.util.List;
-import java.util.Map;
 import java.util.TreeSet;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -55,7 +71,7 @@ public class SsGovernAutoConfiguration {
 
   @Bean
   Nodes ssGovernNodes(SsGovernProperties settings, ApplicationContext context) {
-    String token = or(settings.token(), context.getEnvironment(), "SS_GOVERN_TOKEN");
+    String token = Settings.or(settings.token(), context.getEnvironment(), "SS_GOVERN_TOKEN");
     if (settings.token() == null && ignoresTokenFile(context.getEnvironment())) {
       LogFactory.getLog(SsGovernAutoConfiguration.class)
           .warn(
@@ -67,14 +83,14 @@ public class SsGovernAutoConfiguration {
 
   @Bean
   Follower ssGovernFollower(SsGovernProperties settings, Environment environment, Nodes nodes) {
-    String service = or(settings.service(), environment, "spring.application.name");
+    String service = Settings.or(settings.service(), environment, "spring.application.name");
     String home = System.getProperty("user.home") + "/.cache/ss-govern/spring";
     List<Object> scope =
         Arrays.asList(
             new TreeSet<>(settings.server()), settings.namespace(), settings.group(), service);
     DiskCache cache =
         new DiskCache(settings.cacheDir() == null ? home : settings.cacheDir(), Json.write(scope));
-    Target.Caller caller = new Target.Caller(service, labelsOf(settings, environment));
+    Target.Caller caller = new Target.Caller(service, Settings.labelsOf(settings, environment));
     return new Follower(nodes, settings.group(), caller, cache, settings.timeoutsAndRetries());
   }
 
@@ -145,22 +161,8 @@ public class SsGovernAutoConfiguration {
     return new Heartbeats(context, follower);
   }
 
-  static Map<String, String> labelsOf(SsGovernProperties settings, Environment environment) {
-    Map<String, String> labels = new HashMap<>(settings.metadata());
-    // Applications that come from Nacos or Eureka have their version and zone in the metadata.
-    String version = settings.version() == null ? labels.get("version") : settings.version();
-    labels.put("version", or(version, environment, "spring.application.version"));
-    labels.compute("zone", (name, old) -> settings.zone().isEmpty() ? old : settings.zone());
-    labels.values().removeIf(String::isEmpty);
-    return labels;
-  }
-
   static boolean ignoresTokenFile(Environment environment) {
     return !environment.getProperty("SS_GOVERN_TOKEN", "").isEmpty()
         && !environment.getProperty("SS_GOVERN_TOKEN_FILE", "").isEmpty();
-  }
-
-  static String or(String own, Environment environment, String property) {
-    return own == null ? environment.getProperty(property, "") : own;
   }
 }

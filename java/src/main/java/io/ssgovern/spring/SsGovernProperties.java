@@ -211,7 +211,7 @@ public final class SsGovernProperties {
     return timeoutsAndRetries;
   }
 
-  String tlsCa() {
+  public String tlsCa() {
     return tlsCa;
   }
 
@@ -219,11 +219,11 @@ public final class SsGovernProperties {
     return cacheDir;
   }
 
-  Integer nacosPort() {
+  public Integer nacosPort() {
     return nacosPort;
   }
 
-  int sentinelPort() {
+  public int sentinelPort() {
     return sentinelPort;
   }
 

@@ -2,6 +2,9 @@ package io.ssgovern.spring;
 
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.Daemons;
+import io.ssgovern.spring.nodes.Follower;
 import java.io.IOException;
 import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
@@ -28,28 +31,28 @@ import org.springframework.util.StreamUtils;
 
 /** An application with the starter, and a scripted node. Real nodes are in tests/compat. */
 @Timeout(120)
-abstract class Fixture {
-  AnnotationConfigApplicationContext context = new AnnotationConfigApplicationContext();
+public abstract class Fixture {
+  public AnnotationConfigApplicationContext context = new AnnotationConfigApplicationContext();
 
   /** Each request but the polls, as method, last part of the path, and body. */
-  final List<String> requests = new CopyOnWriteArrayList<>();
+  public final List<String> requests = new CopyOnWriteArrayList<>();
 
   /** The ports of each service's instances, all on loopback. */
-  final Map<String, List<Integer>> services = new ConcurrentHashMap<>();
+  public final Map<String, List<Integer>> services = new ConcurrentHashMap<>();
 
   /** The status for requests whose method and last part of the path start with the key. */
-  final Map<String, Integer> failures = new ConcurrentHashMap<>();
+  public final Map<String, Integer> failures = new ConcurrentHashMap<>();
 
   /** The features in the last poll. */
-  volatile List<String> features = Collections.emptyList();
+  public volatile List<String> features = Collections.emptyList();
 
-  @TempDir Path cache;
+  @TempDir public Path cache;
   private HttpServer node;
 
   @BeforeEach
   void listen() throws IOException {
     node = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
-    node.setExecutor(Executors.newCachedThreadPool(Follower.daemons("node")));
+    node.setExecutor(Executors.newCachedThreadPool(Daemons.named("node")));
     node.createContext("/", this::answer);
     node.start();
   }
@@ -61,7 +64,7 @@ abstract class Fixture {
   }
 
   /** Takes properties as names and values, which alternate. */
-  void start(Object... properties) {
+  public void start(Object... properties) {
     Map<String, Object> all = new HashMap<>();
     all.put("ssgovern.server", "127.0.0.1:" + node.getAddress().getPort());
     all.put("ssgovern.cache-dir", cache.toString());
@@ -77,11 +80,12 @@ abstract class Fixture {
     context.publishEvent(new ApplicationReadyEvent(new SpringApplication(), null, context, null));
   }
 
-  List<String> sent(String start) {
+  public List<String> sent(String start) {
     return requests.stream().filter(each -> each.startsWith(start)).collect(Collectors.toList());
   }
 
-  static void waitUntil(BooleanSupplier condition) throws InterruptedException {
+  /** Returns once the condition holds. The test's time-out ends the wait. */
+  public static void waitUntil(BooleanSupplier condition) throws InterruptedException {
     while (!condition.getAsBoolean()) {
       Thread.sleep(10);
     }

@@ -5,6 +5,13 @@ import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.ssgovern.spring.balancer.Balancer;
+import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Rules;
 import java.lang.reflect.Parameter;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;

@@ -3,6 +3,9 @@ package io.ssgovern.spring;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
+import io.ssgovern.spring.gateways.GatewayRoutes;
+import io.ssgovern.spring.settings.Defaults;
+import io.ssgovern.spring.settings.StartupSettings;
 import java.util.HashMap;
 import java.util.Map;
 import org.junit.jupiter.api.Test;

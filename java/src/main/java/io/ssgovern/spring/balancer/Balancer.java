@@ -1,0 +1,294 @@
+package io.ssgovern.spring.balancer;
+
+import io.ssgovern.spring.calls.Attempts;
+import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.calls.Outcomes;
+import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Rules;
+import io.ssgovern.spring.threads.Current;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import java.util.Set;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.beans.factory.ObjectProvider;
+import org.springframework.beans.factory.SmartInitializingSingleton;
+import org.springframework.cloud.client.ServiceInstance;
+import org.springframework.cloud.client.loadbalancer.DefaultRequest;
+import org.springframework.cloud.client.loadbalancer.DefaultResponse;
+import org.springframework.cloud.client.loadbalancer.EmptyResponse;
+import org.springframework.cloud.client.loadbalancer.Request;
+import org.springframework.cloud.client.loadbalancer.RequestData;
+import org.springframework.cloud.client.loadbalancer.RequestDataContext;
+import org.springframework.cloud.client.loadbalancer.Response;
+import org.springframework.cloud.client.loadbalancer.RetryableRequestContext;
+import org.springframework.cloud.loadbalancer.core.ReactorLoadBalancer;
+import org.springframework.cloud.loadbalancer.core.ReactorServiceInstanceLoadBalancer;
+import org.springframework.cloud.loadbalancer.core.ServiceInstanceListSupplier;
+import org.springframework.cloud.loadbalancer.support.LoadBalancerClientFactory;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Primary;
+import org.springframework.core.env.Environment;
+import org.springframework.http.HttpHeaders;
+import reactor.core.publisher.Mono;
+import reactor.core.scheduler.Schedulers;
+
+/** Chooses the instance for each call of one service, whichever client makes the call. */
+public final class Balancer implements ReactorServiceInstanceLoadBalancer {
+
+  /** The attempts of the blocking call that this thread sends. */
+  public static final ThreadLocal<Attempts> ATTEMPTS = new ThreadLocal<>();
+
+  private static final Log LOG = LogFactory.getLog(Balancer.class);
+  private static final long WARNING_PAUSE_MS = 10_000;
+
+  private final String service;
+  private final Follower follower;
+  private final Target.Caller caller;
+  private final Follower.Followed followed;
+  private final SwitchAnswers answers;
+  private final Ejections ejections;
+  private final ObjectProvider<ServiceInstanceListSupplier> springs;
+  private final Outcomes outcomes = new Outcomes();
+  private volatile View view;
+  private volatile boolean isStatic;
+  private volatile long warnedMs;
+
+  /** A target as this process sees it, with the inputs that it was built from. */
+  private static final class View {
+    final Target followed;
+    final List<ServiceInstance> others;
+    final Set<String> ejected;
+    final Target target;
+
+    View(Target followed, List<ServiceInstance> others, Set<String> ejected) {
+      this.followed = followed;
+      this.others = others;
+      this.ejected = ejected;
+      List<Target.Instance> all = new ArrayList<>(followed.instances);
+      // Spring's supplier also asks this starter, and caches the answer for too long.
+      others.stream()
+          .filter(each -> !(each instanceof Endpoint))
+          .forEach(each -> all.add(Endpoint.instanceOf(each)));
+      all.replaceAll(
+          each ->
+              ejected.contains(Endpoint.address(each.host, each.port)) ? each.unhealthy() : each);
+      target = followed.with(all, System.currentTimeMillis());
+    }
+  }
+
+  Balancer(
+      String service,
+      Follower follower,
+      SwitchAnswers answers,
+      Ejections ejections,
+      ObjectProvider<ServiceInstanceListSupplier> springs) {
+    this.service = service;
+    this.follower = follower;
+    this.caller = follower.caller;
+    this.followed = follower.follow(service);
+    this.answers = answers;
+    this.ejections = ejections;
+    this.springs = springs;
+  }
+
+  /**
+   * Completes once a service's first list has arrived or is overdue, never on the poll's thread.
+   */
+  public static Mono<Void> ready(Follower.Followed followed) {
+    return followed.ready.isDone()
+        ? Mono.empty()
+        : Mono.<Void>create(sink -> followed.ready.thenRun(sink::success))
+            .publishOn(Schedulers.boundedElastic());
+  }
+
+  @Override
+  @SuppressWarnings("rawtypes") // as in Spring's interface
+  public Mono<Response<ServiceInstance>> choose(Request request) {
+    Object call = request == null ? null : request.getContext();
+    CallContext ofThread = Current.context();
+    Attempts blocking = ATTEMPTS.get();
+    Mono<Response<ServiceInstance>> choice =
+        Mono.deferContextual(
+            reactor -> {
+              CallContext context = Current.context(reactor, ofThread);
+              Attempts attempts = reactor.getOrDefault(Attempts.class, blocking);
+              return target(request).map(target -> choose(target, call, context, attempts));
+            });
+    return followed.ready.isDone() ? choice : ready(followed).then(choice);
+  }
+
+  private Response<ServiceInstance> choose(
+      Target target, Object call, CallContext context, Attempts attempts) {
+    RequestData request =
+        call instanceof RequestDataContext ? ((RequestDataContext) call).getClientRequest() : null;
+    Endpoint.Chosen forGateway =
+        request == null || request.getAttributes() == null
+            ? null
+            : (Endpoint.Chosen) request.getAttributes().get(Endpoint.Chosen.ATTRIBUTE);
+    boolean isRuled = attempts != null && service.equals(attempts.service);
+    if (isRuled && attempts.clientWithoutTimeouts != null) {
+      follower.reportLack("timeouts", attempts.clientWithoutTimeouts);
+    } else if (!isRuled && attempts != Attempts.EXEMPT) {
+      String client = forGateway == null ? "LoadBalancerClient" : "Gateway-WebMVC";
+      follower.reportLack("timeouts", client);
+      follower.reportLack("retries", client);
+    }
+
+    Target.Decision decision = isRuled ? attempts.decision() : null;
+    if (decision == null) {
+      Facts.Message message = request == null ? Facts.Message.NONE : messageOf(request);
+      message = Seata.isInTransaction() ? message.inTransaction() : message;
+      decision = target.decide(caller, context, message, Target.RANDOM);
+      if (isRuled && decision.refusal == null) {
+        attempts.begin(decision, outcomes, context.attempt);
+      }
+    }
+    Endpoint chosen;
+    if (decision.refusal != null) {
+      chosen = refuse(decision.refusal);
+    } else if (isRuled) {
+      Target.Instance next = attempts.choose(target, caller);
+      chosen = next == null ? null : new Endpoint(service, next, attempts.headers());
+    } else {
+      chosen = new Endpoint(service, chooseOnce(decision.instances, call), decision.headers);
+    }
+    if (forGateway != null) {
+      forGateway.endpoint = chosen;
+    }
+    return chosen == null ? new EmptyResponse() : new DefaultResponse(chosen);
+  }
+
+  /** A retry of Spring's own goes to another instance. */
+  private static Target.Instance chooseOnce(List<Target.Instance> instances, Object call) {
+    List<Target.Instance> allowed = instances;
+    if (call instanceof RetryableRequestContext && allowed.size() > 1) {
+      ServiceInstance failed = ((RetryableRequestContext) call).getPreviousServiceInstance();
+      if (failed != null) {
+        allowed = Target.only(allowed, each -> !each.id.equals(failed.getInstanceId()));
+      }
+    }
+    return Rules.byWeight(allowed, each -> each.weight, Target.RANDOM.getAsDouble());
+  }
+
+  /**
+   * For a service without registered instances, asks Spring's other sources, such as its static
+   * list.
+   */
+  private Mono<Target> target(Request<?> request) {
+    Target now = followed.now();
+    ServiceInstanceListSupplier supplier = now.instances.isEmpty() ? springs.getIfUnique() : null;
+    if (supplier == null) {
+      return Mono.just(adjusted(now, Collections.emptyList()));
+    }
+    return supplier
+        .get(request == null ? new DefaultRequest<>() : request)
+        .next()
+        .map(others -> adjusted(now, others))
+        .defaultIfEmpty(now);
+  }
+
+  private Target adjusted(Target now, List<ServiceInstance> others) {
+    if (isStatic == others.isEmpty()) {
+      isStatic = !others.isEmpty();
+      if (isStatic) {
+        LOG.info("no registered instance of " + service + " takes traffic: using Spring's list");
+      }
+    }
+    Set<String> ejected = ejections.addresses();
+    if (others.isEmpty() && ejected.isEmpty()) {
+      return now;
+    }
+    View last = view;
+    if (last == null
+        || last.followed != now
+        || last.ejected != ejected
+        || !last.others.equals(others)) {
+      last = new View(now, others, ejected);
+      view = last;
+    }
+    return last.target;
+  }
+
+  /** Returns the address of a switch's answer, or null. */
+  private Endpoint refuse(Target.Refusal refusal) {
+    if (refusal.answer != null) {
+      return answers.endpointOf(service, refusal.answer);
+    }
+    long nowMs = System.currentTimeMillis();
+    if (nowMs - warnedMs > WARNING_PAUSE_MS) {
+      warnedMs = nowMs;
+      LOG.warn(reason(service, followed.now(), refusal.rule));
+    }
+    return null;
+  }
+
+  /** Explains why a call has found no instance. The rule may be empty. */
+  public static String reason(String service, Target target, String rule) {
+    if (target == Target.UNKNOWN) {
+      return "no node has sent the instances of " + service + "; see \"cannot follow\" in this log";
+    } else if (target.hasOnlyDubbo()) {
+      return service
+          + " has only Dubbo's instances, which get no HTTP calls; if a Triple port also serves"
+          + " HTTP, add ssg-http=true to the provider's DUBBO_LABELS";
+    } else if (!rule.isEmpty()) {
+      return rule + " says `otherwise: fail`, and finds no instance of " + service;
+    }
+    return "no instance of " + service + " takes traffic; see `ss-govern services`";
+  }
+
+  private static Facts.Message messageOf(RequestData request) {
+    String path = request.getUrl().getPath();
+    return new Facts.Message(
+        request.getHttpMethod() == null ? "" : request.getHttpMethod().name(),
+        Facts.present(path) == null ? "/" : path,
+        request.getUrl().getRawQuery(),
+        "",
+        name -> valuesOf(request.getHeaders(), name));
+  }
+
+  /** Of the methods that return all values, only forEach is the same in Spring 6 and 7. */
+  public static List<String> valuesOf(HttpHeaders headers, String name) {
+    List<String> found = new ArrayList<>();
+    headers.forEach(
+        (key, values) ->
+            found.addAll(key.equalsIgnoreCase(name) ? values : Collections.emptyList()));
+    return found;
+  }
+
+  /** Spring builds a child context from this for each called service. */
+  public static class PerService {
+    /** Primary, because Spring finds no instance at all if it finds two balancers. */
+    @Bean
+    @Primary
+    ReactorServiceInstanceLoadBalancer ssGovernBalancer(
+        Environment environment,
+        Follower follower,
+        SwitchAnswers answers,
+        Ejections ejections,
+        ObjectProvider<ServiceInstanceListSupplier> springs) {
+      String service = LoadBalancerClientFactory.getName(environment);
+      return new Balancer(service, follower, answers, ejections, springs);
+    }
+
+    @Bean
+    Ejections ssGovernEjections() {
+      return new Ejections();
+    }
+
+    @Bean
+    SmartInitializingSingleton ssGovernOtherBalancers(ListableBeanFactory beans) {
+      return () -> {
+        for (String name : beans.getBeanNamesForType(ReactorLoadBalancer.class)) {
+          if (!(beans.getBean(name) instanceof Balancer)) {
+            LOG.warn("the balancer " + name + " is not used: ss-govern's rules choose instances");
+          }
+        }
+      };
+    }
+  }
+}

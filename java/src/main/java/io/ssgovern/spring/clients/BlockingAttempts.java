@@ -1,0 +1,58 @@
+package io.ssgovern.spring.clients;
+
+import io.ssgovern.spring.balancer.Balancer;
+import io.ssgovern.spring.calls.Attempts;
+import io.ssgovern.spring.calls.Failures;
+import java.io.Closeable;
+import java.io.IOException;
+import java.io.InterruptedIOException;
+
+/** Sends the attempts of a client that blocks. The balancer finds them in the calling thread. */
+public final class BlockingAttempts {
+
+  /** Sends one attempt through Spring's balancer. */
+  public interface Sender<R> {
+    R send() throws IOException;
+  }
+
+  /** Passes a response to {@link Attempts#answered}. */
+  public interface Reporter<R> {
+    long report(R response) throws IOException;
+  }
+
+  private BlockingAttempts() {}
+
+  /** Returns the response of the last attempt, or throws its exception. */
+  public static <R extends Closeable> R run(Attempts call, Sender<R> sender, Reporter<R> reporter)
+      throws IOException {
+    Attempts outer = Balancer.ATTEMPTS.get();
+    Balancer.ATTEMPTS.set(call);
+    try {
+      while (true) {
+        long pauseMs;
+        R response = null;
+        try {
+          response = sender.send();
+          pauseMs = reporter.report(response);
+          if (pauseMs == Attempts.NO_RETRY) {
+            return response;
+          }
+        } catch (IOException | RuntimeException e) {
+          pauseMs = call.failed(Failures.kindOf(e), true);
+          if (pauseMs == Attempts.NO_RETRY) {
+            throw e;
+          }
+        }
+        if (response != null) {
+          response.close();
+        }
+        Thread.sleep(pauseMs);
+      }
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+      throw new InterruptedIOException("interrupted before a retry of a call to " + call.service);
+    } finally {
+      Balancer.ATTEMPTS.set(outer);
+    }
+  }
+}

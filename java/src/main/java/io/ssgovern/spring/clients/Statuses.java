@@ -1,0 +1,24 @@
+package io.ssgovern.spring.clients;
+
+import java.lang.reflect.Method;
+import java.util.function.ToIntFunction;
+import org.springframework.util.ReflectionUtils;
+
+/** Reads the status of a response, for which Spring 5 and 7 have no method in common. */
+public final class Statuses {
+  private Statuses() {}
+
+  /** {@code raw} is Spring 5's method, and {@code coded} returns a later HttpStatusCode. */
+  public static <T> ToIntFunction<T> reader(Class<T> type, String raw, String coded) {
+    Method old = ReflectionUtils.findMethod(type, raw);
+    if (old != null) {
+      return response -> (Integer) ReflectionUtils.invokeMethod(old, response);
+    }
+    Method code = ReflectionUtils.findMethod(type, coded);
+    Method value = ReflectionUtils.findMethod(code.getReturnType(), "value");
+    return response -> {
+      Object status = ReflectionUtils.invokeMethod(code, response);
+      return (Integer) ReflectionUtils.invokeMethod(value, status);
+    };
+  }
+}

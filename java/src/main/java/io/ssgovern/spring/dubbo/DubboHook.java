@@ -1,0 +1,184 @@
+package io.ssgovern.spring.dubbo;
+
+import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.registry.Registrar;
+import io.ssgovern.spring.registry.Shutdown;
+import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Rules;
+import io.ssgovern.spring.servers.ServerHook;
+import io.ssgovern.spring.threads.Current;
+import java.lang.reflect.Field;
+import java.util.Collections;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Function;
+import org.apache.commons.logging.LogFactory;
+import org.apache.dubbo.config.DubboShutdownHook;
+import org.apache.dubbo.rpc.GracefulShutdown;
+import org.apache.dubbo.rpc.Invocation;
+import org.apache.dubbo.rpc.Invoker;
+import org.apache.dubbo.rpc.Result;
+import org.apache.dubbo.rpc.RpcContext;
+import org.apache.dubbo.rpc.model.ApplicationModel;
+import org.springframework.boot.context.event.ApplicationReadyEvent;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.ApplicationListener;
+import org.springframework.context.annotation.Lazy;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+
+/**
+ * Carries lanes through Dubbo 3's calls, and stops its providers together with the web server.
+ *
+ * <p>Dubbo routes by the attachment {@code dubbo.tag}, which it drops after one call. So the lane
+ * also travels in attachments with the names of HTTP's headers.
+ */
+@Lazy(false)
+public final class DubboHook extends ServerHook
+    implements Shutdown.Server, ApplicationListener<ApplicationReadyEvent>, AutoCloseable {
+  private static final String TAG = "dubbo.tag";
+  private static final String LANE = "service-lane";
+
+  /** For the filters, which Dubbo creates. Null while the starter is off. */
+  public static volatile DubboHook current;
+
+  private final ApplicationContext context;
+  private final Follower follower;
+  private final AtomicInteger running = new AtomicInteger();
+  private volatile boolean hasServed;
+
+  /** Null unless this Spring context stops Dubbo. */
+  private volatile ApplicationModel application;
+
+  DubboHook(
+      ApplicationContext context,
+      Follower follower,
+      Registrar registrar,
+      SsGovernProperties settings) {
+    super(follower, registrar, settings);
+    this.context = context;
+    this.follower = follower;
+    follower.report("dubbo-lanes");
+    current = this;
+  }
+
+  /** Adds the lane to a call that leaves. A tag that the application has set stays. */
+  public void send(Invoker<?> consumer, Invocation call) {
+    Facts.Message message = messageOf("", call::getAttachment);
+    CallContext own = Current.context();
+    // Dubbo copies a request's attachments to its calls, also in threads that have no lane.
+    String lane = own == CallContext.NONE ? CallContext.of(message).lane : own.lane;
+    if (lane.isEmpty()) {
+      Facts facts = new Facts(message, follower.caller.name, follower.caller.labels, "");
+      Rules rules = follower.own.now().rules;
+      lane = rules.laneEntered(facts.caller, facts, own.isServed ? null : Target.RANDOM);
+    }
+    replace(call, LANE, lane);
+    replace(call, "baggage", own.inLane(lane).baggageWith(message.header("baggage")));
+    if (!lane.isEmpty()
+        && Facts.present(call.getAttachment(TAG)) == null
+        && !consumer.getUrl().hasParameter(TAG)) {
+      call.setAttachment(TAG, lane);
+    }
+  }
+
+  private static void replace(Invocation call, String attachment, String value) {
+    call.getObjectAttachments().compute(attachment, (name, old) -> Facts.present(value));
+  }
+
+  /** Serves a request in its lane, and counts it until it has a result. */
+  public Result serve(Invoker<?> provider, Invocation request) {
+    String peer = RpcContext.getServiceContext().getRemoteHost();
+    Facts.Message message = messageOf(peer == null ? "" : peer, name -> headerOf(request, name));
+    CallContext before = Current.swap(admit(message));
+    hasServed = true;
+    running.incrementAndGet();
+    Result result = null;
+    try {
+      result = provider.invoke(request);
+      return result.whenCompleteWithContext((value, failure) -> running.decrementAndGet());
+    } finally {
+      Current.swap(before);
+      if (result == null) {
+        running.decrementAndGet();
+      }
+    }
+  }
+
+  private String headerOf(Invocation request, String name) {
+    if ("ssg-caller".equals(name)) {
+      return RpcContext.getServiceContext().getRemoteApplicationName();
+    }
+    String value = request.getAttachment(name);
+    if (value == null && LANE.equals(name)) {
+      // A consumer without the starter sends only a tag, and tags have other uses too.
+      String tag = request.getAttachment(TAG);
+      return follower.own.now().rules.lanes.stream().anyMatch(each -> each.name.equals(tag))
+          ? tag
+          : null;
+    }
+    return value;
+  }
+
+  private static Facts.Message messageOf(String peer, Function<String, String> attachments) {
+    return new Facts.Message(
+        "",
+        "",
+        null,
+        peer,
+        attachments.andThen(
+            value -> value == null ? Collections.emptyList() : Collections.singletonList(value)));
+  }
+
+  /** Dubbo's own hook would destroy it 10 s after SIGTERM, in the middle of the drain. */
+  @Override
+  public void onApplicationEvent(ApplicationReadyEvent event) {
+    String keepsRunning = "dubbo.module.keepRunningOnSpringClosed";
+    if (event.getApplicationContext() != context
+        || context.getEnvironment().getProperty(keepsRunning, Boolean.class, false)) {
+      return;
+    }
+    application = context.getBeanProvider(ApplicationModel.class).getIfUnique();
+    Object deployer = application == null ? null : application.getDeployer();
+    if (deployer != null) {
+      Field hook = ReflectionUtils.findField(deployer.getClass(), null, DubboShutdownHook.class);
+      if (hook != null) {
+        ReflectionUtils.makeAccessible(hook);
+        ((DubboShutdownHook) ReflectionUtils.getField(hook, deployer)).unregister();
+      }
+    }
+  }
+
+  @Override
+  public boolean leave() {
+    if (application == null) {
+      return false;
+    }
+    try {
+      if (ClassUtils.isPresent("org.apache.dubbo.rpc.GracefulShutdown", null)) {
+        // This reaches the consumers even while no node does.
+        GracefulShutdown.getGracefulShutdowns(application.getFrameworkModel())
+            .forEach(GracefulShutdown::readonly);
+      }
+      // It only deregisters: providers and consumers work until Spring destroys them.
+      application.getDeployer().preDestroy();
+    } catch (RuntimeException e) {
+      LogFactory.getLog(DubboHook.class).warn("cannot deregister Dubbo's providers: " + e);
+    }
+    return hasServed;
+  }
+
+  @Override
+  public boolean isIdle() {
+    return running.get() == 0;
+  }
+
+  @Override
+  public void close() {
+    if (current == this) {
+      current = null;
+    }
+  }
+}

@@ -1,0 +1,117 @@
+package io.ssgovern.spring.gateways;
+
+import io.ssgovern.spring.calls.Attempts;
+import io.ssgovern.spring.clients.BodyCopy;
+import io.ssgovern.spring.clients.ReactiveAttempts;
+import io.ssgovern.spring.clients.Statuses;
+import java.net.URI;
+import java.util.Map;
+import java.util.function.ToIntFunction;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.cloud.gateway.filter.GatewayFilterChain;
+import org.springframework.cloud.gateway.filter.GlobalFilter;
+import org.springframework.cloud.gateway.filter.ReactiveLoadBalancerClientFilter;
+import org.springframework.cloud.gateway.filter.factory.RetryGatewayFilterFactory;
+import org.springframework.cloud.gateway.support.ServerWebExchangeUtils;
+import org.springframework.core.Ordered;
+import org.springframework.core.io.buffer.DataBuffer;
+import org.springframework.http.server.reactive.ServerHttpRequest;
+import org.springframework.http.server.reactive.ServerHttpRequestDecorator;
+import org.springframework.http.server.reactive.ServerHttpResponse;
+import org.springframework.web.server.ServerWebExchange;
+import reactor.core.publisher.Flux;
+import reactor.core.publisher.Mono;
+import reactor.netty.Connection;
+
+/**
+ * Retries the {@code lb://} routes of the reactive Spring Cloud Gateway, by running its balancer
+ * and all later filters again. These end with the response's head. {@link GatewayHook} cuts them.
+ */
+@ConditionalOnClass(name = "org.springframework.cloud.gateway.filter.GlobalFilter")
+final class GatewayAttempts implements GlobalFilter, Ordered {
+  private static final String URL = ServerWebExchangeUtils.GATEWAY_REQUEST_URL_ATTR;
+  private static final ToIntFunction<ServerHttpResponse> STATUS =
+      Statuses.reader(ServerHttpResponse.class, "getRawStatusCode", "getStatusCode");
+
+  /** A Retry filter ends when it finds that it has made this many attempts. */
+  private static final int EXHAUSTED = Integer.MAX_VALUE / 2;
+
+  @Override
+  public int getOrder() {
+    return ReactiveLoadBalancerClientFilter.LOAD_BALANCER_CLIENT_FILTER_ORDER - 1;
+  }
+
+  @Override
+  public Mono<Void> filter(ServerWebExchange exchange, GatewayFilterChain chain) {
+    Map<String, Object> attributes = exchange.getAttributes();
+    URI url = exchange.getAttribute(URL);
+    Object prefix = attributes.get(ServerWebExchangeUtils.GATEWAY_SCHEME_PREFIX_ATTR);
+    if (url == null || !"lb".equals(url.getScheme()) && !"lb".equals(prefix)) {
+      return chain.filter(exchange);
+    } else if (url.getScheme().startsWith("ws")
+        || "websocket".equalsIgnoreCase(exchange.getRequest().getHeaders().getUpgrade())) {
+      // The filters of a WebSocket last as long as its session.
+      return chain.filter(exchange).contextWrite(each -> each.put(Attempts.class, Attempts.EXEMPT));
+    }
+    Attempts call = new Attempts(url.getHost(), null);
+    BodyCopy copy = new BodyCopy();
+    ServerWebExchange repeatable =
+        exchange.mutate().request(repeatable(exchange, call, copy)).build();
+    Runnable endRetryFilter =
+        () -> {
+          if (call.hasFailed()) {
+            attributes.put(RetryGatewayFilterFactory.RETRY_ITERATION_KEY, EXHAUSTED);
+          }
+        };
+    return ReactiveAttempts.run(
+            call,
+            copy,
+            () -> {
+              if (call.decision() != null) {
+                discardResponse(exchange);
+                attributes.put(URL, url);
+              }
+              return chain.filter(repeatable).thenReturn(exchange.getResponse());
+            },
+            response -> report(call, copy, response))
+        .then()
+        .doOnTerminate(endRetryFilter);
+  }
+
+  private static long report(Attempts call, BodyCopy copy, ServerHttpResponse response) {
+    // A filter of the application may have answered by itself.
+    if (response.isCommitted()) {
+      return Attempts.NO_RETRY;
+    }
+    String asked = response.getHeaders().getFirst("Retry-After");
+    return call.answered(STATUS.applyAsInt(response), asked, copy.isAvailable());
+  }
+
+  private static void discardResponse(ServerWebExchange exchange) {
+    Object open = exchange.getAttributes().remove(ServerWebExchangeUtils.CLIENT_RESPONSE_CONN_ATTR);
+    if (open != null) {
+      ((Connection) open).dispose();
+    }
+    ServerWebExchangeUtils.reset(exchange);
+  }
+
+  private static ServerHttpRequest repeatable(
+      ServerWebExchange exchange, Attempts call, BodyCopy copy) {
+    return new ServerHttpRequestDecorator(exchange.getRequest()) {
+      @Override
+      public Flux<DataBuffer> getBody() {
+        return Flux.defer(
+            () -> {
+              byte[] bytes = copy.whole();
+              if (bytes == null) {
+                copy.start(call.mayRepeat());
+                return copy.copying(getDelegate().getBody());
+              }
+              return bytes.length == 0
+                  ? Flux.empty()
+                  : Flux.just(exchange.getResponse().bufferFactory().wrap(bytes));
+            });
+      }
+    };
+  }
+}

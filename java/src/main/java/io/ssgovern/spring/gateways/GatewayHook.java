@@ -1,0 +1,52 @@
+package io.ssgovern.spring.gateways;
+
+import io.ssgovern.spring.balancer.Endpoint;
+import io.ssgovern.spring.balancer.Forwarding;
+import io.ssgovern.spring.calls.Attempts;
+import io.ssgovern.spring.clients.ReactiveAttempts;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.cloud.client.ServiceInstance;
+import org.springframework.cloud.client.loadbalancer.Response;
+import org.springframework.cloud.gateway.filter.GatewayFilterChain;
+import org.springframework.cloud.gateway.filter.GlobalFilter;
+import org.springframework.cloud.gateway.filter.ReactiveLoadBalancerClientFilter;
+import org.springframework.cloud.gateway.support.ServerWebExchangeUtils;
+import org.springframework.core.Ordered;
+import org.springframework.http.HttpHeaders;
+import org.springframework.web.server.ResponseStatusException;
+import org.springframework.web.server.ServerWebExchange;
+import reactor.core.publisher.Mono;
+
+/** Adds the balancer's headers and time-out to the requests that the reactive gateway forwards. */
+@ConditionalOnClass(name = "org.springframework.cloud.gateway.filter.GlobalFilter")
+final class GatewayHook implements GlobalFilter, Ordered {
+  @Override
+  public int getOrder() {
+    return ReactiveLoadBalancerClientFilter.LOAD_BALANCER_CLIENT_FILTER_ORDER + 1;
+  }
+
+  @Override
+  public Mono<Void> filter(ServerWebExchange exchange, GatewayFilterChain chain) {
+    Response<ServiceInstance> chosen =
+        exchange.getAttribute(ServerWebExchangeUtils.GATEWAY_LOADBALANCER_RESPONSE_ATTR);
+    if (chosen == null || !(chosen.getServer() instanceof Endpoint)) {
+      return chain.filter(exchange);
+    }
+    HttpHeaders headers =
+        Forwarding.headersFor((Endpoint) chosen.getServer(), exchange.getRequest().getHeaders());
+    Mono<Void> sent =
+        chain.filter(
+            exchange.mutate().request(each -> each.headers(all -> replace(all, headers))).build());
+    return Mono.deferContextual(
+        reactor ->
+            ReactiveAttempts.cut(
+                reactor.getOrDefault(Attempts.class, Attempts.EXEMPT),
+                sent,
+                late -> new ResponseStatusException(504, late.getMessage(), late)));
+  }
+
+  private static void replace(HttpHeaders old, HttpHeaders headers) {
+    old.clear();
+    headers.forEach((name, values) -> values.forEach(value -> old.add(name, value)));
+  }
+}

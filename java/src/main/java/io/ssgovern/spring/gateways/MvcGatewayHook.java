@@ -1,0 +1,41 @@
+package io.ssgovern.spring.gateways;
+
+import io.ssgovern.spring.balancer.Endpoint;
+import io.ssgovern.spring.balancer.Forwarding;
+import io.ssgovern.spring.servers.ServerHook;
+import jakarta.servlet.Filter;
+import jakarta.servlet.FilterChain;
+import jakarta.servlet.ServletException;
+import jakarta.servlet.ServletRequest;
+import jakarta.servlet.ServletResponse;
+import java.io.IOException;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.cloud.gateway.server.mvc.filter.HttpHeadersFilter;
+import org.springframework.core.annotation.Order;
+import org.springframework.http.HttpHeaders;
+import org.springframework.web.servlet.function.ServerRequest;
+
+/**
+ * Adds the balancer's headers to the requests that Spring Cloud Gateway's Web MVC server forwards.
+ *
+ * <p>That server hides the chosen instance from its filters. But it shows the request's attributes
+ * to the balancer, so each request gets an attribute in which the balancer leaves its choice.
+ */
+@ConditionalOnClass(name = "org.springframework.cloud.gateway.server.mvc.filter.HttpHeadersFilter")
+@Order(ServerHook.EARLY)
+final class MvcGatewayHook implements Filter, HttpHeadersFilter.RequestHttpHeadersFilter {
+  @Override
+  public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
+      throws ServletException, IOException {
+    request.setAttribute(Endpoint.Chosen.ATTRIBUTE, new Endpoint.Chosen());
+    chain.doFilter(request, response);
+  }
+
+  @Override
+  public HttpHeaders apply(HttpHeaders headers, ServerRequest request) {
+    Endpoint.Chosen chosen = (Endpoint.Chosen) request.attributes().get(Endpoint.Chosen.ATTRIBUTE);
+    return chosen == null || chosen.endpoint == null
+        ? headers
+        : Forwarding.headersFor(chosen.endpoint, headers);
+  }
+}

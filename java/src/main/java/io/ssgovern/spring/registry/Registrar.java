@@ -1,0 +1,302 @@
+package io.ssgovern.spring.registry;
+
+import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.Daemons;
+import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.settings.Leftovers;
+import io.ssgovern.spring.settings.Slips;
+import java.io.IOException;
+import java.security.SecureRandom;
+import java.time.Duration;
+import java.util.Base64;
+import java.util.List;
+import java.util.Map;
+import java.util.concurrent.Executors;
+import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.ScheduledFuture;
+import java.util.concurrent.TimeUnit;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.boot.context.event.ApplicationReadyEvent;
+import org.springframework.cloud.client.discovery.event.InstancePreRegisteredEvent;
+import org.springframework.cloud.client.discovery.event.InstanceRegisteredEvent;
+import org.springframework.context.ApplicationContext;
+import org.springframework.context.ApplicationEvent;
+import org.springframework.context.ApplicationListener;
+import org.springframework.context.event.ContextClosedEvent;
+import org.springframework.core.Ordered;
+import org.springframework.core.env.Environment;
+
+/**
+ * Registers this process when the application is ready, and drains it before anything stops.
+ *
+ * <p>The drain is the first listener of ContextClosedEvent, and no lifecycle phase, because
+ * Spring's executors reject tasks from that event on.
+ */
+public final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered {
+  private static final Log LOG = LogFactory.getLog(Registrar.class);
+  private static final long RETRY_MS = 500;
+
+  /**
+   * No instance has this id, so its drain shows whether a drain is allowed, and changes nothing.
+   */
+  private static final String NO_INSTANCE = "check-of-the-right-to-drain";
+
+  /** Spring Cloud's own switch, which {@code @EnableDiscoveryClient(autoRegister)} sets too. */
+  private static final String AUTOMATIC = "spring.cloud.service-registry.auto-registration.enabled";
+
+  public final OwnInstance instance;
+
+  /** The id under which this process registers, or null before it does. */
+  public volatile String registeredId;
+
+  private final ApplicationContext context;
+  private final SsGovernProperties settings;
+  private final Nodes nodes;
+  private final Follower follower;
+  private final String instances;
+  private final String lease = newLease();
+  private final ScheduledExecutorService timer =
+      Executors.newSingleThreadScheduledExecutor(Daemons.named("ssgovern-lease"));
+
+  /** Held by join and leave. The lock on this is shorter, so that renewals go on in a drain. */
+  private final Object changing = new Object();
+
+  private ScheduledFuture<?> next;
+
+  /** Null while no node can hold this instance. */
+  private volatile String path;
+
+  private volatile boolean isWanted;
+  private volatile boolean wasRegistered;
+  private boolean isRegistered;
+  private boolean isDrainChecked;
+  private Class<?> failure;
+
+  /** Registers nothing until the application is ready. */
+  public Registrar(
+      ApplicationContext context, SsGovernProperties settings, Nodes nodes, Follower follower) {
+    this.context = context;
+    this.settings = settings;
+    this.nodes = nodes;
+    this.follower = follower;
+    String service = follower.caller.name;
+    instance = new OwnInstance(context, settings, nodes, service);
+    String group = Facts.quote(settings.group(), "");
+    instances = "services/" + group + "/" + Facts.quote(service, "") + "/instances/";
+  }
+
+  @Override
+  public int getOrder() {
+    return HIGHEST_PRECEDENCE;
+  }
+
+  @Override
+  public boolean supportsAsyncExecution() {
+    return false;
+  }
+
+  @Override
+  public void onApplicationEvent(ApplicationEvent event) {
+    // The events of child contexts, such as Feign's, arrive here too.
+    if (event instanceof ApplicationReadyEvent
+        && ((ApplicationReadyEvent) event).getApplicationContext() == context) {
+      start(context.getEnvironment());
+    } else if (event instanceof ContextClosedEvent && event.getSource() == context) {
+      stop();
+    }
+  }
+
+  private void start(Environment environment) {
+    Leftovers.warnings(context).forEach(LOG::warn);
+    Slips.ofGateway(environment).forEach(LOG::warn);
+    Slips.warnings(environment).forEach(LOG::warn);
+    if (!settings.register() || !environment.getProperty(AUTOMATIC, Boolean.class, true)) {
+      return;
+    } else if (instance.servedPort() <= 0) {
+      LOG.info("not registering, as no embedded web server runs; for a WAR, set ssgovern.port");
+      return;
+    }
+    join();
+  }
+
+  private void stop() {
+    Shutdown shutdown = new Shutdown(context);
+    boolean hadCallers = shutdown.leave();
+    synchronized (changing) {
+      leave();
+      timer.shutdownNow();
+    }
+    try {
+      // A caller may have chosen this instance just before it confirmed.
+      Thread.sleep(wasRegistered || hadCallers ? settings.drainPause().toMillis() : 0);
+      shutdown.finishRequests();
+    } catch (InterruptedException e) {
+      Thread.currentThread().interrupt();
+    }
+  }
+
+  boolean isWanted() {
+    return isWanted;
+  }
+
+  /** Registers, now or when a node answers. Throws IllegalStateException if a node rejects it. */
+  void join() {
+    if (instance.getServiceId().isEmpty()) {
+      throw new IllegalStateException("set spring.application.name, or ssgovern.register=false");
+    }
+    // The first request must find the lanes that it may enter.
+    follower.own.ready.join();
+    instance.describeManagement();
+    context.publishEvent(new InstancePreRegisteredEvent(this, instance));
+    synchronized (changing) {
+      if (timer.isShutdown()) {
+        return;
+      }
+      synchronized (this) {
+        isWanted = true;
+        isRegistered = false;
+        keep(true);
+      }
+    }
+    context.publishEvent(new InstanceRegisteredEvent<>(this, instance));
+  }
+
+  /** Registers or renews, and schedules its own next run. */
+  private synchronized void keep(boolean isFirst) {
+    long pauseMs = settings.ttl().toMillis() / 3;
+    try {
+      if (!(isRegistered && renew()) && isWanted) {
+        register();
+      }
+      if (isRegistered && !isDrainChecked) {
+        checkDrain();
+      }
+      if (failure != null && isRegistered) {
+        LOG.info("the nodes hold this instance again");
+      }
+      failure = null;
+    } catch (IOException e) {
+      boolean isRejected = e instanceof Nodes.RejectedException;
+      if (isFirst && isRejected) {
+        isWanted = false;
+        path = wasRegistered ? path : null;
+        throw new IllegalStateException("ss-govern rejects this instance: " + e.getMessage(), e);
+      } else if (e.getClass() != failure && isRejected) {
+        LOG.error("ss-govern rejects this instance, so it receives no calls: " + e.getMessage());
+      } else if (e.getClass() != failure) {
+        LOG.warn("cannot register or renew this instance, and trying on: " + e.getMessage());
+      }
+      failure = e.getClass();
+      pauseMs = RETRY_MS;
+    }
+    if (next != null) {
+      next.cancel(false);
+    }
+    if (isWanted || isRegistered) {
+      next = timer.schedule(() -> keep(false), pauseMs, TimeUnit.MILLISECONDS);
+    }
+  }
+
+  private boolean renew() throws IOException {
+    try {
+      nodes.send("PUT", path + "/lease", null, lease, Duration.ZERO);
+    } catch (Nodes.RejectedException e) {
+      if (e.status != 404) {
+        throw e;
+      }
+      isRegistered = false;
+    }
+    return isRegistered;
+  }
+
+  private void register() throws IOException {
+    Map<String, Object> body = Json.object("host", instance.findHost(), "port", instance.getPort());
+    body.put("weight", settings.weight());
+    body.put("zone", follower.caller.labels.getOrDefault("zone", ""));
+    body.put("version", follower.caller.labels.getOrDefault("version", ""));
+    body.put("metadata", instance.getMetadata());
+    body.put("ttl_ms", settings.ttl().toMillis());
+    registeredId = instance.getInstanceId();
+    path = instances + Facts.quote(registeredId, "");
+    nodes.send("PUT", path, body, lease, Duration.ZERO);
+    isRegistered = true;
+    wasRegistered = true;
+    String place = " in namespace " + settings.namespace() + ", group " + settings.group();
+    LOG.info("registered " + instance.getServiceId() + " at " + instance.getInstanceId() + place);
+  }
+
+  private void checkDrain() throws IOException {
+    try {
+      nodes.send("POST", instances + NO_INSTANCE + "/drain", Json.object(), lease, Duration.ZERO);
+    } catch (Nodes.RejectedException e) {
+      if (e.status == 403) {
+        LOG.error(
+            "the token may not drain this instance, so a stop cannot wait for callers; upgrade"
+                + " the nodes, or grant the right: "
+                + e.getMessage());
+      }
+    }
+    isDrainChecked = true;
+  }
+
+  /** Drains and deregisters. If both fail, the lease is no longer renewed. */
+  void leave() {
+    synchronized (changing) {
+      synchronized (this) {
+        isWanted = false;
+      }
+      // A drain's long time-out at each of several absent nodes would outlast a grace period.
+      if (path != null && (follower.isCutOff || !drain())) {
+        deregister();
+      }
+      synchronized (this) {
+        isRegistered = false;
+        path = null;
+      }
+    }
+  }
+
+  /** Returns whether all callers have confirmed, upon which the node removes the instance. */
+  private boolean drain() {
+    Duration timeout = settings.drainTimeout();
+    Object body = Json.object("timeout_ms", timeout.toMillis(), "deregister", true);
+    Json drained;
+    try {
+      // The node may use a second more for the answers of other nodes.
+      drained = nodes.send("POST", path + "/drain", body, lease, timeout.plusSeconds(1));
+    } catch (IOException e) {
+      LOG.warn("cannot drain, and leaving without the callers' confirmation: " + e.getMessage());
+      return false;
+    }
+    List<String> ports = drained.get("unconfirmed_ports").list(Json::text);
+    if (!ports.isEmpty()) {
+      LOG.warn("callers on the ports " + ports + " confirm no drain: see ssgovern.drain-pause");
+    }
+    if (drained.flag("applied")) {
+      LOG.info("drained: " + (int) drained.number("subscribers") + " callers have confirmed");
+    } else {
+      List<String> late = drained.get("lacking").list(each -> each.text("client_name"));
+      LOG.warn("stopping, although these callers have not confirmed the drain: " + late);
+    }
+    return drained.flag("applied");
+  }
+
+  private void deregister() {
+    try {
+      nodes.send("DELETE", path, null, lease, Duration.ZERO);
+    } catch (IOException e) {
+      LOG.warn("cannot deregister, so callers may call until the lease ends: " + e.getMessage());
+    }
+  }
+
+  /** A token that is made here keeps a registration idempotent if its answer is lost. */
+  private static String newLease() {
+    byte[] secret = new byte[16];
+    new SecureRandom().nextBytes(secret);
+    return "ssl_" + Base64.getUrlEncoder().withoutPadding().encodeToString(secret);
+  }
+}

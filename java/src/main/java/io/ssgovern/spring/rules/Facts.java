@@ -1,0 +1,170 @@
+package io.ssgovern.spring.rules;
+
+import java.io.ByteArrayOutputStream;
+import java.nio.charset.StandardCharsets;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.function.Function;
+
+/** A request as rules see it. Mirrors the SDK's {@code hooks/facts.py}. */
+public final class Facts {
+  public final Message message;
+  public final String caller;
+  final Map<String, String> labels;
+  public final String lane;
+
+  /** The labels are those of the caller. */
+  public Facts(Message message, String caller, Map<String, String> labels, String lane) {
+    this.message = message;
+    this.caller = caller;
+    this.labels = labels;
+    this.lane = lane;
+  }
+
+  /** The parts that an HTTP library supplies. The path is decoded, and the query is not. */
+  public static final class Message {
+    public final String method;
+    final String path;
+    final String query;
+    final String ip;
+    final Function<String, List<String>> headers;
+    private boolean isBound;
+
+    /** {@code headers} returns all values of a header, and {@code query} may be null. */
+    public Message(
+        String method,
+        String path,
+        String query,
+        String ip,
+        Function<String, List<String>> headers) {
+      this.method = method;
+      this.path = path;
+      this.query = query;
+      this.ip = ip;
+      this.headers = headers;
+    }
+
+    public static final Message NONE =
+        new Message("", "", null, "", name -> Collections.emptyList());
+
+    /** Returns the same call, made by a thread that is bound to a transaction of Seata. */
+    public Message inTransaction() {
+      Message bound = new Message(method, path, query, ip, headers);
+      bound.isBound = true;
+      return bound;
+    }
+
+    public boolean isInTransaction() {
+      return isBound || header("tx_xid") != null || header("tx-xid") != null;
+    }
+
+    /** Returns all values of a header as one, or null. */
+    public String header(String name) {
+      List<String> values = headers.apply(name);
+      return values.isEmpty()
+          ? null
+          : utf8(String.join("cookie".equals(name) ? "; " : ",", values));
+    }
+
+    String parameter(String name) {
+      for (String pair : query == null ? new String[0] : query.replace('+', ' ').split("&")) {
+        String[] parts = pair.split("=", 2);
+        if (unquote(parts[0]).equals(name)) {
+          return parts.length == 1 ? "" : unquote(parts[1]);
+        }
+      }
+      return null;
+    }
+
+    String cookie(String name) {
+      String header = header("cookie");
+      for (String pair : header == null ? new String[0] : header.split(";")) {
+        String[] parts = pair.split("=", 2);
+        if (parts[0].trim().equals(name)) {
+          String value = parts.length == 1 ? "" : parts[1].trim();
+          value = value.startsWith("\"") ? value.substring(1) : value;
+          return value.endsWith("\"") ? value.substring(0, value.length() - 1) : value;
+        }
+      }
+      return null;
+    }
+  }
+
+  /** Returns the reader of a key such as {@code header:x-user}; null stands for no value. */
+  static Function<Facts, String> reader(String key) {
+    String name = key.substring(key.indexOf(':') + 1);
+    switch (key.split(":")[0]) {
+      case "header":
+        return facts -> facts.message.header(name);
+      case "query":
+        return facts -> facts.message.parameter(name);
+      case "cookie":
+        return facts -> facts.message.cookie(name);
+      case "label":
+        return facts -> facts.labels.get(name);
+      case "method":
+        return facts -> present(facts.message.method);
+      case "path":
+        return facts -> present(facts.message.path);
+      case "ip":
+        return facts -> present(facts.message.ip);
+      case "caller":
+        return facts -> present(facts.caller);
+      case "lane":
+        return facts -> present(facts.lane);
+      case "rpc":
+      case "":
+        return facts -> null;
+      default:
+        throw new IllegalArgumentException("the key " + key + " needs a newer starter");
+    }
+  }
+
+  public static String present(String value) {
+    return value == null || value.isEmpty() ? null : value;
+  }
+
+  /** Servers decode headers as Latin-1, but rules are written in UTF-8. */
+  private static String utf8(String header) {
+    int highest = header.chars().max().orElse(0);
+    if (highest < 0x80 || highest > 0xff) {
+      return header;
+    }
+    byte[] bytes = header.getBytes(StandardCharsets.ISO_8859_1);
+    String decoded = new String(bytes, StandardCharsets.UTF_8);
+    return decoded.indexOf(0xfffd) < 0 ? decoded : header;
+  }
+
+  /** Decodes percent escapes, and leaves malformed ones as they are. */
+  public static String unquote(String text) {
+    if (text.indexOf('%') < 0) {
+      return text;
+    }
+    byte[] in = text.getBytes(StandardCharsets.UTF_8);
+    ByteArrayOutputStream out = new ByteArrayOutputStream();
+    for (int i = 0; i < in.length; i++) {
+      boolean isEscape = in[i] == '%' && i + 2 < in.length;
+      if (isEscape && Character.digit(in[i + 1], 16) >= 0 && Character.digit(in[i + 2], 16) >= 0) {
+        out.write(Character.digit(in[++i], 16) << 4 | Character.digit(in[++i], 16));
+      } else {
+        out.write(in[i]);
+      }
+    }
+    return new String(out.toByteArray(), StandardCharsets.UTF_8);
+  }
+
+  /** Percent-encodes everything but letters, digits, {@code _.-~} and the safe characters. */
+  public static String quote(String text, String safe) {
+    StringBuilder quoted = new StringBuilder();
+    for (byte each : text.getBytes(StandardCharsets.UTF_8)) {
+      boolean isPlain = Character.isLetterOrDigit(each) || "_.-~".indexOf(each) >= 0;
+      if (isPlain || safe.indexOf(each) >= 0) {
+        quoted.append((char) each);
+      } else {
+        quoted.append(String.format("%%%02X", each));
+      }
+    }
+    return quoted.toString();
+  }
+}

@@ -1,0 +1,296 @@
+package io.ssgovern.spring.rules;
+
+import io.ssgovern.spring.json.Json;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Base64;
+import java.util.List;
+import java.util.Map;
+import java.util.function.DoubleSupplier;
+import java.util.function.Function;
+import java.util.function.Predicate;
+import java.util.function.ToDoubleFunction;
+
+/** The rules of one service that are in force at one time. Mirrors {@code sdk/calls/plans.py}. */
+public final class Rules {
+  static final class Entrance {
+    final Predicate<String> at;
+    final Predicate<Facts> match;
+    final double share;
+    final Function<Facts, String> sticky;
+
+    Entrance(
+        Predicate<String> at,
+        Predicate<Facts> match,
+        double share,
+        Function<Facts, String> sticky) {
+      this.at = at;
+      this.match = match;
+      this.share = share;
+      this.sticky = sticky;
+    }
+  }
+
+  /** A lane. If it {@code fails}, no other instance stands in for its members. */
+  public static final class Lane {
+    public final String id;
+    public final String name;
+    public final Predicate<Map<String, String>> members;
+    final List<Entrance> enter;
+    public final boolean fails;
+
+    Lane(
+        String id,
+        String name,
+        Predicate<Map<String, String>> members,
+        List<Entrance> enter,
+        boolean fails) {
+      this.id = id;
+      this.name = name;
+      this.members = members;
+      this.enter = enter;
+      this.fails = fails;
+    }
+  }
+
+  /** A switch that is on, with its answer. */
+  public static final class Switch {
+    public final String id;
+    public final Predicate<Facts> match;
+    public final int status;
+    public final Map<String, String> headers;
+    public final byte[] body;
+
+    Switch(
+        String id, Predicate<Facts> match, int status, Map<String, String> headers, byte[] body) {
+      this.id = id;
+      this.match = match;
+      this.status = status;
+      this.headers = headers;
+      this.body = body;
+    }
+  }
+
+  /** The instances that a route allows; {@code failingRule} is empty if others may stand in. */
+  public static final class Side {
+    public final Predicate<Map<String, String>> to;
+    final double weight;
+    public final String failingRule;
+
+    Side(Predicate<Map<String, String>> to, double weight, String failingRule) {
+      this.to = to;
+      this.weight = weight;
+      this.failingRule = failingRule;
+    }
+
+    static final Side ANYWHERE = new Side(labels -> true, 1, "");
+  }
+
+  static final class Route {
+    final Predicate<Facts> match;
+    final List<Side> sides;
+    final Function<Facts, String> sticky;
+
+    Route(Predicate<Facts> match, List<Side> sides, Function<Facts, String> sticky) {
+      this.match = match;
+      this.sides = sides;
+      this.sticky = sticky;
+    }
+  }
+
+  /** When a failed attempt is repeated. */
+  public static final class Retry {
+    static final Retry DEFAULT =
+        new Retry(
+            Arrays.asList("connect", "refused", "reset", "timeout", "502", "503"),
+            2,
+            0.2,
+            Arrays.asList("GET", "HEAD", "OPTIONS", "PUT", "DELETE"),
+            0.025);
+
+    public final List<String> on;
+    public final int attempts;
+    public final double budget;
+    public final List<String> methods;
+    public final double backoffS;
+
+    Retry(List<String> on, int attempts, double budget, List<String> methods, double backoffS) {
+      this.on = on;
+      this.attempts = attempts;
+      this.budget = budget;
+      this.methods = methods;
+      this.backoffS = backoffS;
+    }
+  }
+
+  /** A time-out that the rule does not set is infinite. */
+  public static final class Call {
+    public final Predicate<Facts> match;
+    public final boolean isNear;
+    public final Function<Facts, String> hash;
+    public final double timeoutS;
+    public final double attemptTimeoutS;
+    public final Retry retry;
+
+    Call(Predicate<Facts> match, boolean isNear, Function<Facts, String> hash, Json rule) {
+      this.match = match;
+      this.isNear = isNear;
+      this.hash = hash;
+      timeoutS = seconds(rule, "timeout_ms");
+      attemptTimeoutS = seconds(rule, "attempt_timeout_ms");
+      retry = rule.get("retry").isNull() ? Retry.DEFAULT : readRetry(rule.get("retry"));
+    }
+
+    public static final Call DEFAULT = new Call(facts -> true, true, facts -> null, new Json(null));
+  }
+
+  public final List<Lane> lanes;
+  public final List<Switch> switches;
+  public final List<Route> routes;
+  public final List<Call> calls;
+  public final List<String> sentLabels;
+
+  /** Why rules are skipped. A rule without one of its conditions would match too much. */
+  public final List<String> faults = new ArrayList<>();
+
+  private final long nowMs;
+  private long endsMs = Long.MAX_VALUE;
+
+  /** Compiles the rules of a poll's answer that have not ended at this Unix time. */
+  public Rules(Json rules, long nowMs) {
+    this.nowMs = nowMs;
+    lanes = inForce(rules.get("lanes"), Rules::readLane);
+    switches = inForce(rules.get("switches"), Rules::readSwitch);
+    routes = inForce(rules.get("routes"), Rules::readRoute);
+    calls = inForce(rules.get("calls"), Rules::readCall);
+    sentLabels = rules.get("sent_labels").list(Json::text);
+  }
+
+  /** Returns the Unix time at which the next of these rules ends. */
+  public long endsMs() {
+    return endsMs;
+  }
+
+  /** Returns the lane that a request enters at a service. Without random, shares are skipped. */
+  public String laneEntered(String service, Facts facts, DoubleSupplier random) {
+    for (Lane lane : lanes) {
+      for (Entrance each : lane.enter) {
+        if (each.at.test(Facts.present(service)) && each.match.test(facts)) {
+          if (each.share >= 1
+              || random != null && point(each.sticky, facts, lane.name, random) < each.share) {
+            return lane.name;
+          }
+        }
+      }
+    }
+    return "";
+  }
+
+  /** Returns the side of the first route that matches. */
+  public Side side(Facts facts, DoubleSupplier random) {
+    Route route = first(routes, one -> one.match, facts, null);
+    return route == null
+        ? Side.ANYWHERE
+        : byWeight(route.sides, one -> one.weight, point(route.sticky, facts, "", random));
+  }
+
+  /** Returns the first rule that matches a request. */
+  public static <T> T first(
+      List<T> rules, Function<T, Predicate<Facts>> match, Facts facts, T otherwise) {
+    for (T each : rules) {
+      if (match.apply(each).test(facts)) {
+        return each;
+      }
+    }
+    return otherwise;
+  }
+
+  /** Returns the item into whose share of the weights a point in [0, 1) falls. */
+  public static <T> T byWeight(List<T> items, ToDoubleFunction<T> weight, double point) {
+    double total = 0;
+    for (T each : items) {
+      total += weight.applyAsDouble(each);
+    }
+    double sum = 0;
+    for (T each : items) {
+      sum += weight.applyAsDouble(each);
+      if (point * total < sum) {
+        return each;
+      }
+    }
+    return items.get(items.size() - 1);
+  }
+
+  private static double point(
+      Function<Facts, String> sticky, Facts facts, String salt, DoubleSupplier random) {
+    String value = Facts.present(sticky.apply(facts));
+    return value == null ? random.getAsDouble() : Sticky.point(value, salt);
+  }
+
+  private <T> List<T> inForce(Json rules, Function<Json, T> read) {
+    List<T> found = new ArrayList<>();
+    for (Json rule : rules.list(each -> each)) {
+      long untilMs =
+          rule.get("until_ms").isNull() ? Long.MAX_VALUE : (long) rule.number("until_ms");
+      try {
+        if (nowMs < untilMs) {
+          found.add(read.apply(rule));
+          endsMs = Math.min(endsMs, untilMs);
+        }
+      } catch (IllegalArgumentException e) {
+        faults.add("skipped " + rule.text("id") + ": " + e.getMessage());
+      }
+    }
+    return found;
+  }
+
+  private static Lane readLane(Json rule) {
+    List<Entrance> enter = rule.get("enter").list(Rules::readEntrance);
+    Predicate<Map<String, String>> members = Matching.labels(rule.get("members"));
+    return new Lane(rule.text("id"), rule.text("name"), members, enter, fails(rule));
+  }
+
+  private static Entrance readEntrance(Json each) {
+    Predicate<String> at = Matching.patterns(each.get("at"), false);
+    return new Entrance(at, match(each), each.number("share"), Facts.reader(each.text("sticky")));
+  }
+
+  private static Switch readSwitch(Json rule) {
+    Map<String, String> headers = rule.get("headers").map(Json::text);
+    byte[] body = Base64.getDecoder().decode(rule.text("body"));
+    return new Switch(rule.text("id"), match(rule), (int) rule.number("status"), headers, body);
+  }
+
+  private static Route readRoute(Json rule) {
+    String failing = fails(rule) ? rule.text("id") : "";
+    Function<Json, Side> side =
+        each -> new Side(Matching.labels(each.get("to")), each.number("weight"), failing);
+    return new Route(match(rule), rule.get("split").list(side), Facts.reader(rule.text("sticky")));
+  }
+
+  private static Call readCall(Json rule) {
+    boolean isNear = "zone".equals(rule.text("near"));
+    return new Call(match(rule), isNear, Facts.reader(rule.text("hash")), rule);
+  }
+
+  private static Retry readRetry(Json retry) {
+    return new Retry(
+        retry.get("on").list(Json::text),
+        (int) retry.number("attempts"),
+        retry.number("budget"),
+        retry.get("methods").list(Json::text),
+        seconds(retry, "backoff_ms"));
+  }
+
+  private static double seconds(Json rule, String name) {
+    return rule.get(name).isNull() ? Double.POSITIVE_INFINITY : rule.number(name) / 1000;
+  }
+
+  private static Predicate<Facts> match(Json rule) {
+    return Matching.match(rule.get("match"));
+  }
+
+  private static boolean fails(Json rule) {
+    return "fail".equals(rule.text("otherwise"));
+  }
+}

@@ -1,0 +1,86 @@
+package io.ssgovern.spring.servers;
+
+import io.ssgovern.spring.balancer.Forwarding;
+import java.lang.reflect.Method;
+import java.util.Map;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+import reactor.util.context.Context;
+
+/**
+ * OpenTelemetry's Java agent. Without it, every method does nothing.
+ *
+ * <p>The agent reads a request before any filter, and writes a call's headers after any hook, so
+ * only its own context can be changed. That takes reflection: the agent has a copy of
+ * OpenTelemetry's API under another package, and the application may have none.
+ */
+final class TracingAgent {
+  private static final String API = "io.opentelemetry.javaagent.shaded.io.opentelemetry.";
+  private static final boolean IS_PRESENT = ClassUtils.isPresent(API + "context.Context", null);
+
+  private static final Method CURRENT = method("context.Context", "current");
+  private static final Method MAKE_CURRENT = method("context.Context", "makeCurrent");
+  private static final Method CLOSE = method("context.Scope", "close");
+  private static final Class<?> CONTEXT = IS_PRESENT ? CURRENT.getReturnType() : null;
+  private static final Method BAGGAGE_OF = method("api.baggage.Baggage", "fromContext", CONTEXT);
+  private static final Method MEMBERS = method("api.baggage.Baggage", "asMap");
+  private static final Method TO_BUILDER = method("api.baggage.Baggage", "toBuilder");
+  private static final Method STORE = method("api.baggage.Baggage", "storeInContext", CONTEXT);
+  private static final Method REMOVE = method("api.baggage.BaggageBuilder", "remove", String.class);
+  private static final Method BUILD = method("api.baggage.BaggageBuilder", "build");
+  private static final Method SPAN = method("api.trace.Span", "current");
+  private static final Method SET_ATTRIBUTE =
+      method("api.trace.Span", "setAttribute", String.class, String.class);
+
+  private TracingAgent() {}
+
+  /** Removes the lane from this thread's baggage, until the returned task runs. */
+  static Runnable hideLane() {
+    if (!IS_PRESENT) {
+      return () -> {};
+    }
+    Object scope = call(MAKE_CURRENT, cleaned(call(CURRENT, null)));
+    return () -> call(CLOSE, scope);
+  }
+
+  /** The agent prefers a context that it has stored in Reactor's to that of the thread. */
+  static Context withoutLane(Context reactor) {
+    return IS_PRESENT
+        ? reactor.stream()
+            .filter(each -> CONTEXT.isInstance(each.getValue()))
+            .reduce(
+                reactor,
+                (all, each) -> all.put(each.getKey(), cleaned(each.getValue())),
+                (a, b) -> b)
+        : reactor;
+  }
+
+  /** Names this instance in the request's span. The collector uses it instead of a random id. */
+  static void nameInstance(String id) {
+    if (IS_PRESENT && id != null) {
+      call(SET_ATTRIBUTE, call(SPAN, null), "ssg.instance", id);
+    }
+  }
+
+  private static Object cleaned(Object context) {
+    Object baggage = call(BAGGAGE_OF, null, context);
+    Object result = context;
+    for (Object key : ((Map<?, ?>) call(MEMBERS, baggage)).keySet()) {
+      if (Forwarding.namesLane((String) key)) {
+        baggage = call(BUILD, call(REMOVE, call(TO_BUILDER, baggage), key));
+        result = call(STORE, baggage, context);
+      }
+    }
+    return result;
+  }
+
+  private static Method method(String type, String name, Class<?>... parameters) {
+    return IS_PRESENT
+        ? ClassUtils.getMethod(ClassUtils.resolveClassName(API + type, null), name, parameters)
+        : null;
+  }
+
+  private static Object call(Method method, Object target, Object... arguments) {
+    return ReflectionUtils.invokeMethod(method, target, arguments);
+  }
+}

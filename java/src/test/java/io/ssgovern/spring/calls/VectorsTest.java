@@ -1,0 +1,136 @@
+package io.ssgovern.spring.calls;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
+
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Rules;
+import io.ssgovern.spring.rules.Sticky;
+import java.io.IOException;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Paths;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import java.util.function.DoubleSupplier;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.DynamicTest;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.TestFactory;
+
+/** The starter decides as the SDK's core does; tests/support/call_vectors.py describes the file. */
+class VectorsTest {
+  private static Json vectors() throws IOException {
+    return Json.parse(
+        new String(
+            Files.readAllBytes(Paths.get("../tests/vectors/calls.json")), StandardCharsets.UTF_8));
+  }
+
+  @Test
+  void stickyKeysFallOnTheSamePoints() throws IOException {
+    List<List<Json>> rows = vectors().get("sticky_points").list(row -> row.list(each -> each));
+    assertFalse(rows.isEmpty());
+    for (List<Json> row : rows) {
+      assertEquals(row.get(2).value, Sticky.point(row.get(1).text(), row.get(0).text()));
+    }
+  }
+
+  @TestFactory
+  Stream<DynamicTest> callsAreDecidedAlike() throws IOException {
+    List<Json> scenes = vectors().get("scenes").list(each -> each);
+    assertFalse(scenes.isEmpty());
+    return DynamicTest.stream(
+        scenes.stream(), scene -> scene.get("service").text("tag"), VectorsTest::play);
+  }
+
+  @TestFactory
+  Stream<DynamicTest> theSameAttemptsAreRetried() throws IOException {
+    List<Json> scenes = vectors().get("retries").list(each -> each);
+    assertFalse(scenes.isEmpty());
+    return DynamicTest.stream(
+        scenes.stream(), scene -> scene.get("service").text("tag"), VectorsTest::retry);
+  }
+
+  private static void retry(Json scene) {
+    Target target = new Target(scene.get("service"), 0);
+    Target.Caller caller = new Target.Caller(scene.text("caller"), Collections.emptyMap());
+    Outcomes outcomes = new Outcomes();
+    double[] nowS = {1000};
+    for (Json each : scene.get("cases").list(one -> one)) {
+      DoubleSupplier random = () -> each.number("random");
+      CallContext context = target.admit(caller, message(each.get("served")), true, random);
+      Attempts call = new Attempts("orders", null, () -> nowS[0], random);
+      Target.Decision decision = target.decide(caller, context, message(each.get("call")), random);
+      call.begin(decision, outcomes, context.attempt);
+      String name = Json.write(each);
+      for (Json attempt : each.get("attempts").list(one -> one)) {
+        assertEquals(attempt.text("chosen"), call.choose(target, caller).id, name);
+        assertEquals(attempt.get("headers").map(Json::text), call.headers(), name);
+        nowS[0] += attempt.number("took_s");
+        Object outcome = attempt.get("outcome").value;
+        boolean hasBody = each.flag("has_body");
+        long pauseMs =
+            outcome instanceof String
+                ? call.failed((String) outcome, hasBody)
+                : call.answered(
+                    (int) attempt.number("outcome"), attempt.text("retry_after"), hasBody);
+        boolean isLast = attempt.get("pause_ms").isNull();
+        assertEquals(isLast ? Attempts.NO_RETRY : (long) attempt.number("pause_ms"), pauseMs, name);
+        nowS[0] += Math.max(0, pauseMs) / 1000.0;
+      }
+    }
+  }
+
+  private static void play(Json scene) {
+    Target first = new Target(scene.get("service"), 0);
+    assertEquals(Collections.emptyList(), first.rules.faults);
+    Target.Caller caller =
+        new Target.Caller(scene.text("caller"), scene.get("labels").map(Json::text));
+    for (Json each : scene.get("cases").list(one -> one)) {
+      Target target = first.at((long) each.number("now_ms"));
+      DoubleSupplier random = () -> each.number("random");
+      CallContext context =
+          each.get("served").isNull()
+              ? CallContext.NONE
+              : target.admit(caller, message(each.get("served")), true, random);
+      check(each, target.decide(caller, context, message(each.get("call")), random));
+    }
+  }
+
+  private static void check(Json vector, Target.Decision decision) {
+    Json expected = vector.get("expected");
+    String name = Json.write(vector);
+    assertEquals(expected.text("lane"), decision.lane, name);
+    Target.Refusal refusal = decision.refusal;
+    if (!expected.get("refusal").isNull()) {
+      assertEquals(expected.text("refusal"), refusal == null ? null : refusal.kind, name);
+      assertEquals(expected.text("rule"), refusal.rule, name);
+      Double status = refusal.answer == null ? null : Double.valueOf(refusal.answer.status);
+      assertEquals(expected.get("status").value, status, name);
+      return;
+    }
+    assertNull(refusal, name);
+    List<Target.Instance> allowed = decision.instances;
+    List<String> ids = allowed.stream().map(one -> one.id).sorted().collect(Collectors.toList());
+    assertEquals(expected.get("instances").list(Json::text), ids, name);
+    String chosen = Rules.byWeight(allowed, one -> one.weight, vector.number("random")).id;
+    assertEquals(expected.text("chosen"), chosen, name);
+    assertEquals(expected.get("headers").map(Json::text), decision.headers, name);
+  }
+
+  private static Facts.Message message(Json request) {
+    Map<String, List<String>> headers =
+        request.get("headers").map(each -> Arrays.asList(each.text()));
+    return new Facts.Message(
+        request.text("method"),
+        request.text("path"),
+        request.text("query"),
+        request.text("ip"),
+        name -> headers.getOrDefault(name, Collections.emptyList()));
+  }
+}
