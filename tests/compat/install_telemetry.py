@@ -79,6 +79,7 @@ _COMMANDS = {
     "go-xds": ("go", f"go mod init build && go get {_XDS} && go build '{SENDERS}/dial.go'"),
     "go-grpc-page": ("go", _GO_OF_PAGE),
     "node-grpc-page": ("npm", f"export npm_config_ignore_scripts=true; {_NODE_OF_PAGE}"),
+    "undici": ("npm", "npm install --prefix . --no-audit --no-fund --ignore-scripts undici@6"),
     "java-xds": (
         "mvn",
         f"cp '{SENDERS}/pom.xml' . && mvn -q -B dependency:copy-dependencies -DoutputDirectory=.",

@@ -133,7 +133,7 @@ class ProgramProxy:
             ports = beside.SidecarPorts(choice.listen_port or _free_port(), inbound)
             if os.environ.get("http_proxy") and choice.listen_port is None:
                 announce("--proxy replaces http_proxy: plain HTTP no longer goes through that one")
-            self.variables |= proxy_variables(ports.outbound, os.environ)
+            self.variables |= proxy_variables(ports.outbound, os.environ, has_xds=choice.has_xds)
         if choice.has_xds:
             bootstrap = grpc_bootstrap(self._service, self._directory.grpc_socket)
             self.variables["GRPC_XDS_BOOTSTRAP_CONFIG"] = json.dumps(bootstrap)
@@ -147,7 +147,7 @@ class ProgramProxy:
         return beside.agent_for(plan, self.registry, self._directory, announce)
 
 
-def proxy_variables(port: int, environ: Mapping[str, str]) -> dict[str, str]:
+def proxy_variables(port: int, environ: Mapping[str, str], *, has_xds: bool) -> dict[str, str]:
     """Return the variables that make common HTTP clients use the proxy at a port."""
     url = f"http://127.0.0.1:{port}"
     earlier = environ.get("no_proxy") or environ.get("NO_PROXY")
@@ -162,6 +162,9 @@ def proxy_variables(port: int, environ: Mapping[str, str]) -> dict[str, str]:
     if not {"grpc_proxy", "https_proxy"} & environ.keys():
         # gRPC's C library would fall back to http_proxy, and then ignore `xds:///`.
         variables["grpc_proxy"] = ""
+        if has_xds:
+            # gRPC for Node.js takes that for unset, but its list has suffixes, and "" fits all.
+            variables["no_grpc_proxy"] = ","
     return variables
 
 
