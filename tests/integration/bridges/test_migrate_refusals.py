@@ -46,6 +46,7 @@ def serving(server: Server) -> Iterator[str]:
             body = self.rfile.read(int(self.headers["content-length"])).decode()
             path, _, query = self.path.partition("?")
             fields = dict(parse_qsl(f"{query}&{body}"))
+            fields["authorization"] = self.headers.get("authorization", "")
             status, document, *headers = server(self.command, path, fields)
             self.send_response(status)
             for name, value in dict(*headers).items():
@@ -87,7 +88,7 @@ class FakeNacos:
 
     def __call__(self, method: str, path: str, fields: dict[str, str]) -> Answer:
         if "/v3/admin/" in path:
-            return self._admin(path, fields) if "accessToken" in fields else (403, "no user")
+            return self._admin(path, fields) if fields["authorization"] else (403, "no user")
         answer: Answer = 410, {"error": "Gone"}
         match method, path.removeprefix("/nacos/v1/"):
             case "POST", "auth/login":

@@ -239,13 +239,14 @@ def nacos_at(urls: str, credentials: str = "") -> nacos.NacosSide:
 
 
 def test_nacos_moves_to_the_next_server_and_logs_in_again() -> None:
-    """A dead server is skipped, and an expired token is replaced."""
+    """A dead server is skipped, and an expired token is replaced. No query has the token."""
     tokens = iter(["expired", "fresh"])
 
     def answer(request: str) -> tuple[int, object]:
         if "/auth/login" in request:
             return 200, {"accessToken": next(tokens)}
-        if "accessToken=fresh" not in request:
+        assert "fresh" not in request.splitlines()[0], "Nacos writes each query to its access log"
+        if "Authorization: Bearer fresh" not in request:
             return 403, "token expired"
         return 200, {"count": 1, "doms": ["s"], "hosts": [{"ip": "127.0.0.2", "port": 1}]}
 

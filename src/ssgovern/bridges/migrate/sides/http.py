@@ -88,7 +88,7 @@ class OldRegistryHttp:
         self.servers = servers
         self._server = servers[0]
         self._timeout_s = timeout_s
-        # A bare transport, because a client would log each URL with the token in its query.
+        # A bare transport, because a client would log each URL, and use the environment's proxy.
         self._transport = httpx.AsyncHTTPTransport(verify=True if tls is None else tls)
         self.secrets: dict[str, str] = {}
         """Secrets that must not appear in error messages, keyed by their purpose. An error message

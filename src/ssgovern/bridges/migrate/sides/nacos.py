@@ -10,18 +10,17 @@ instances and the list of configuration items then come from its v3 admin interf
 
 from __future__ import annotations
 
-import asyncio
 import hashlib
 import json
 import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
-from urllib.parse import urlencode
 
 from ssgovern.bridges.migrate.copies import SideInstance, metadata_for_export
 from ssgovern.bridges.migrate.items import OldItem
 from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.nacos.server import NacosServer
 from ssgovern.bridges.migrate.sides.http import OldAnswer, OldRegistryHttp
 from ssgovern.bridges.migrate.sides.shapes import (
     OUR_WEIGHT_OF_ONE,
@@ -54,7 +53,6 @@ _NOT_FOUND_V1 = re.compile(rb"no matched ip|no ips found|no service|service not 
 """Some versions answer 400 or 500 for a missing instance. The bare `error` is from r-nacos."""
 CIPHER, _KEY_LABEL = "cipher-", "encryptedDataKey"
 _INSTANCE = "/v1/ns/instance"
-_FORM = {"Content-Type": "application/x-www-form-urlencoded; charset=utf-8"}
 _UNKNOWN_INSTANCE = 20404
 _LIFETIMES = ("preserved.heart.beat.timeout", "preserved.ip.delete.timeout")
 _BEAT_INTERVAL = "preserved.heart.beat.interval"
@@ -109,10 +107,7 @@ class NacosSide:
         self._note = note
         self._ttl_ms = round(ttl_s * 1000)
         self._scope = scope
-        self._user, _, self._password = credentials.partition(":")
-        http.secrets["password"] = self._password
-        self._token = ""
-        self._logging_in = asyncio.Lock()
+        self._server = NacosServer(http, credentials)
         self._known: dict[_NacosPlace, None] = {}
         """The instances seen so far. Nacos leaves disabled instances out of its lists, so a known
         instance that is missing from a list is looked up individually.
@@ -149,7 +144,7 @@ class NacosSide:
             await self._deregister(previous)
         self._known[place] = None
         form = self._names(place) | nacos_fields(copy, self._ttl_ms)
-        self._http.checked(await self._send("POST", _INSTANCE, form=form))
+        self._http.checked(await self._server.send("POST", _INSTANCE, form=form))
         self._disabled_copies.pop(place, None)
         if form["enabled"] == "false":
             self._disabled_copies[place] = copy
@@ -175,7 +170,7 @@ class NacosSide:
         """
 
         async def beat(copy: SideInstance) -> bool:
-            answer = await self._send("PUT", f"{_INSTANCE}/beat", self._names(_place(copy)))
+            answer = await self._server.send("PUT", f"{_INSTANCE}/beat", self._names(_place(copy)))
             return object_in(self._http.json_of(answer), "beat").get("code") != _UNKNOWN_INSTANCE
 
         lost = await lost_among(copies, beat)
@@ -202,7 +197,7 @@ class NacosSide:
             if row.get("md5") or not row.get(_KEY_LABEL):
                 return row
             names = {name: text_in(row.get(name)) for name in ("dataId", "group")}
-            answer = await self._send("GET", _CONFIGS, names | {"tenant": tenant})
+            answer = await self._server.send("GET", _CONFIGS, names | {"tenant": tenant})
             if answer.status != 404:
                 self._http.checked(answer)
             return row | {"md5": answer.headers.get("Content-MD5")}
@@ -222,7 +217,7 @@ class NacosSide:
             if row.get("md5") and key in self._details:
                 details[key] = self._details[key]
                 return details[key]
-            answer = await self._send("GET", _ADMIN_CONFIG, scope | names)
+            answer = await self._server.send("GET", _ADMIN_CONFIG, scope | names)
             if _is_missing_v3(answer):
                 return None
             details[key] = self._document(answer, "item") | {"group": names["groupName"]}
@@ -248,7 +243,7 @@ class NacosSide:
         rows: list[object] = []
         for number in range(1, _PAGES_MAX):
             paged = query | {"pageNo": str(number), "pageSize": str(_PAGE_SIZE)}
-            answer = await self._send("GET", path, paged)
+            answer = await self._server.send("GET", path, paged)
             if answer.status == _GONE:
                 raise _RouteGoneError(
                     f"Nacos answered 410 to {answer.request}; set"
@@ -272,12 +267,12 @@ class NacosSide:
 
     async def _list(self, service: str) -> list[SideInstance]:
         query = self._service_names(service) | {"healthyOnly": "false"}
-        answer = await self._send("GET", f"{_INSTANCE}/list", query)
+        answer = await self._server.send("GET", f"{_INSTANCE}/list", query)
         return read_nacos(service, self._http.json_of(answer))
 
     async def _find_unlisted(self, place: _NacosPlace) -> SideInstance | None:
         if not self._is_v3:
-            answer = await self._send("GET", _INSTANCE, self._names(place))
+            answer = await self._server.send("GET", _INSTANCE, self._names(place))
             is_missing = answer.status in (400, 500) and _NOT_FOUND_V1.search(answer.body)
             if answer.status == 404 or is_missing:
                 return None
@@ -287,7 +282,7 @@ class NacosSide:
             self._is_v3 = True
         if self._may_look_up:
             query = self._names(place) | {"serviceName": place.service}
-            answer = await self._send("GET", "/v3/admin/ns/instance", query)
+            answer = await self._server.send("GET", "/v3/admin/ns/instance", query)
             if _is_missing_v3(answer):
                 return None
             if answer.status not in (401, 403, 404):
@@ -312,7 +307,7 @@ class NacosSide:
         return any(each.origin != copy.origin for each in there)
 
     async def _deregister(self, copy: SideInstance) -> None:
-        self._http.checked(await self._send("DELETE", _INSTANCE, self._names(_place(copy))))
+        self._http.checked(await self._server.send("DELETE", _INSTANCE, self._names(_place(copy))))
         self._disabled_copies.pop(_place(copy), None)
 
     def _service_names(self, service: str) -> dict[str, str]:
@@ -327,34 +322,6 @@ class NacosSide:
             "cluster": place.cluster,
             "ephemeral": "true",
         }
-
-    async def _send(
-        self,
-        method: str,
-        path: str,
-        query: Mapping[str, str] | None = None,
-        form: Mapping[str, str] | None = None,
-    ) -> OldAnswer:
-        """Send a request; log in first, and again if the token has expired."""
-        body = urlencode(form or {}).encode()
-        rejected = ""
-        for _ in range(2):
-            token = await self._log_in(rejected) if self._user else ""
-            signed = {**(query or {}), **({"accessToken": token} if token else {})}
-            answer = await self._http.send(method, path, signed, body, _FORM if form else None)
-            if answer.status not in (401, 403) or not token:
-                break
-            rejected = token
-        return answer
-
-    async def _log_in(self, rejected: str) -> str:
-        async with self._logging_in:
-            if self._token in ("", rejected):
-                body = urlencode({"username": self._user, "password": self._password}).encode()
-                answer = await self._http.send("POST", "/v1/auth/login", None, body, _FORM)
-                ticket = object_in(self._http.json_of(answer), "token")
-                self._http.secrets["token"] = self._token = text_in(ticket.get("accessToken"))
-            return self._token
 
 
 def read_nacos(service: str, document: object) -> list[SideInstance]:
