@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 from collections import Counter
 from collections.abc import Callable
 
@@ -43,6 +44,25 @@ def test_two_nodes_that_dial_each_other_have_two_links() -> None:
         assert (hello.node_id, hello.name, hello.directory_id) == (TWO, "node-2", b"directory-2")
         assert one.story == ["link 2"]
         assert not world.errors
+
+
+def test_a_dead_peer_is_logged_once_for_each_reason(caplog: pytest.LogCaptureFixture) -> None:
+    """Regression: two error texts alternated, so a node wrote two lines a second."""
+    texts = itertools.cycle(("n2 does not answer", "n2: No route to host"))
+
+    async def dial(*_: object) -> Channel:
+        raise UnavailableError(next(texts))
+
+    caplog.set_level("INFO")
+    with World(1) as world, Taps() as taps:
+        nodes = Nodes(world)
+        one, _ = nodes.pair()
+        taps.replace(type(one.links), "_dial", lambda _: dial)
+        caplog.clear()
+        nodes.processes[2].kill()
+        nodes.run(600.0)
+    logged = [each.levelname for each in caplog.records if "link to node 2" in each.getMessage()]
+    assert logged == ["WARNING", "INFO", "INFO"]
 
 
 def test_links_that_opened_at_different_times_ping_together() -> None:

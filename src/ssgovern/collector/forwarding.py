@@ -39,6 +39,7 @@ from ssgovern.collector.store.records import level_of
 from ssgovern.collector.store.remote import RemoteSystem
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.telemetry.collectors import PROTOBUF
 
 log = logging.getLogger("ssgovern.telemetry")
@@ -88,6 +89,7 @@ class OtlpForwarder:
         self._losses: Counter[LossName] = Counter()
         self._problems: dict[Signal, str] = dict.fromkeys(("traces", "logs", "metrics"), "")
         self._is_closed = False
+        self._faults = HourlyWarnings(log)
         threading.Thread(target=self._run, name="forwarder", daemon=True).start()
 
     @property
@@ -174,8 +176,9 @@ class OtlpForwarder:
                 # of all of them.
                 body = gzip.compress(b"".join(each.encode() for each in joined), compresslevel=1)
                 rejected = self._send(signal, joined[0].namespace, body, items)
-            except Exception:
-                log.exception("forwarding %s failed", signal)
+            except Exception as error:  # noqa: BLE001 - logged with its traceback
+                kind, text = (signal, type(error)), "forwarding %s failed"
+                self._faults.fault(kind, text, signal, level=logging.ERROR, exc_info=True)
                 rejected = items
             sent = set(map(id, joined))
             with self._changed:

@@ -25,6 +25,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import Reach
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry.collectors import COLLECTORS, find_collectors
 from ssgovern.wire.codec import key_from_wire
@@ -124,19 +125,20 @@ class CollectorMembership:
 
         This is how the collector learns of changes to access control and to secrets.
         """
-        last_failure = ""
+        last_failure, faults = "", HourlyWarnings(log)
         while True:
             await asyncio.sleep(telemetry_limits.TELEMETRY_RIGHTS_MS / 1000.0)
             try:
                 if await self.admit(self.own) and self._admitted().proof != self._registered_proof:
                     await self.register(self._metadata, ephemeral=self._is_ephemeral)
                 last_failure, self.is_ready = "", True
+                faults.clear()
             except SsGovernError as error:
                 if isinstance(error, UnauthenticatedError | PermissionDeniedError):
                     self.is_ready, self._admission = False, None
-                if error.code.name != last_failure:
-                    last_failure = error.code.name
-                    log.warning("the nodes did not renew this collector's admission: %s", error)
+                last_failure = error.code.name
+                text = "the nodes did not renew this collector's admission: %s"
+                faults.fault(error.code, text, error)
             if not last_failure or self._admission is None:
                 await self._end_revoked_senders()
 

@@ -55,6 +55,7 @@ from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any, is_loopback
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.container import check_writable, memory_bytes_max
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.runtime.process import resident_bytes
 from ssgovern.runtime.tasks import TaskGroup, cancelled
 from ssgovern.sdk.client.registry import Registry
@@ -352,11 +353,12 @@ class Collector:
 
     async def _join(self, own_id: str, port: int) -> None:
         """Register this collector with the cluster, retrying until a node answers."""
+        faults = HourlyWarnings(log)
         while True:
             try:
                 return await self._try_to_join(own_id, port)
             except (UnavailableError, DeadlineExceededError) as error:
-                log.warning("waiting for a node: %s", error)
+                faults.fault(error.message, "waiting for a node: %s", error)
                 await asyncio.sleep(1.0)
 
     async def _try_to_join(self, own_id: str, port: int) -> None:

@@ -28,6 +28,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport import handshake
 from ssgovern.transport.channel import (
@@ -60,6 +61,7 @@ class _Link:
         "channel",
         "dropped",
         "failure",
+        "faults",
         "hello",
         "is_refused",
         "is_removed",
@@ -85,6 +87,7 @@ class _Link:
         """Set when the peer is removed; the link's task is about to end."""
         self.refusal = ""
         self.failure = f"{address}: not dialled yet"
+        self.faults = HourlyWarnings(log)
         self.cause = ""
         self.dropped = 0
         """Consecutive pushes dropped because the write buffer was full."""
@@ -458,18 +461,17 @@ class PeerLinks:
     def _note_open(self, link: _Link) -> None:
         link.is_refused = link.is_taken_for_copy = False
         link.refusal = link.failure = link.cause = ""
+        link.faults.clear()
         log.info("link to node %d at %s is open", link.node, link.address)
 
     def _note_failure(self, link: _Link, error: SsGovernError) -> None:
         link.is_refused = isinstance(error, DialRefusedError)
         link.is_taken_for_copy = "copy" in error.fields
         refusal = error.message if error.retry is Retry.NEVER else ""
-        if refusal and refusal != link.refusal:
-            log.error("no link to node %d at %s: %s", link.node, link.address, refusal)
-        elif not link.failure:
-            log.warning("link to node %d at %s lost: %s", link.node, link.address, error)
-        elif link.failure != error.message:
-            log.info("no link to node %d at %s: %s", link.node, link.address, error)
+        text, level = "no link to node %d at %s: %s", logging.ERROR if refusal else logging.INFO
+        if not (refusal or link.failure):
+            text, level = "link to node %d at %s lost: %s", logging.WARNING
+        link.faults.fault(error.message, text, link.node, link.address, error, level=level)
         link.refusal = refusal
         link.failure, link.cause = error.message, error.fields.get("cause", "")
         if self.is_refused(link.node):

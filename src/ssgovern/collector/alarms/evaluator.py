@@ -39,6 +39,7 @@ from ssgovern.capabilities.telemetry.alarms.wording import TURNING_OFF, TURNING_
 from ssgovern.collector.alarms import holding, noticing, watching
 from ssgovern.collector.alarms.watching import AlarmRules
 from ssgovern.errors import SsGovernError
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.configuration import limits as config_limits
 
@@ -150,20 +151,18 @@ class AlarmEvaluator:
 
     async def run(self) -> None:
         """Run rounds until cancelled. A failure ends only that round, not the collector."""
-        last_failure = ""
+        faults = HourlyWarnings(log)
         while True:
             try:
                 await self.run_round()
-                last_failure = ""
+                faults.clear()
             except SsGovernError as error:
-                if error.code.name != last_failure:
-                    last_failure = error.code.name
-                    log.warning("this collector cannot evaluate alarms at present: %s", error)
-            except Exception as error:
+                text = "this collector cannot evaluate alarms at present: %s"
+                faults.fault(error.code, text, error)
+            except Exception as error:  # noqa: BLE001 - logged with its traceback
                 self._ledger = None
-                if type(error).__name__ != last_failure:
-                    last_failure = type(error).__name__
-                    log.exception("evaluating alarms failed")
+                text = "evaluating alarms failed"
+                faults.fault(type(error), text, level=logging.ERROR, exc_info=True)
             await asyncio.sleep(limits.ALARMS_ROUND_MS / 1000.0)
 
     async def run_round(self) -> None:

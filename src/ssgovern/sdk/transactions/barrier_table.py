@@ -161,6 +161,7 @@ async def ending(database: LocalDatabase, *, commit: bool = True) -> AsyncIterat
         yield
     except BaseException as error:
         await _roll_back(database, error)
+        database.raise_if_lost(error)
         raise
     if commit:
         try:
@@ -168,6 +169,7 @@ async def ending(database: LocalDatabase, *, commit: bool = True) -> AsyncIterat
         except BaseException as error:
             if database.is_in_transaction():
                 await _roll_back(database, error)
+            database.raise_if_lost(error)
             raise
 
 

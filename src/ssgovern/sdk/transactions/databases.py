@@ -67,6 +67,9 @@ class LocalDatabase(ABC):
         if self.is_in_transaction():
             raise _inside_transaction()
 
+    def raise_if_lost(self, error: BaseException) -> None:  # noqa: B027 - most drivers say so
+        """Raise the loss of the connection, if a driver's error is only a consequence of it."""
+
     @abstractmethod
     def is_in_transaction(self) -> bool:
         """Whether a transaction has begun, as far as the library tells."""
@@ -169,7 +172,21 @@ class _DbApi(LocalDatabase):
 
 class _Asyncpg(LocalDatabase):
     def is_in_transaction(self) -> bool:
-        return bool(self._connection.is_in_transaction())
+        return not self._is_closed() and bool(self._connection.is_in_transaction())
+
+    def raise_if_lost(self, error: BaseException) -> None:
+        asyncpg = sys.modules["asyncpg"]
+        is_misuse = isinstance(error, asyncpg.InterfaceError | asyncpg.InternalClientError)
+        if is_misuse and self._is_closed():
+            lost = asyncpg.ConnectionDoesNotExistError("the connection to the database was lost")
+            raise lost from error
+
+    def _is_closed(self) -> bool:
+        try:
+            return bool(self._connection.is_closed())
+        except sys.modules["asyncpg"].InterfaceError:
+            # A pool takes a lost connection back at once, and its proxy then rejects every call.
+            return True
 
     async def begin(self) -> None:
         # Only asyncpg's own transaction lets the program nest another as a savepoint.

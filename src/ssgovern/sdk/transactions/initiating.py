@@ -19,6 +19,7 @@ from ssgovern.errors import (
     SsGovernError,
     in_doubt,
 )
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.capability import CapabilityClient
@@ -64,6 +65,7 @@ class Initiator:
         self._client, self._coordinator, self._tables = client, Coordinator(client), tables
         self._open: dict[str, str] = {}
         """The xids whose blocks run here, each with the reason why it must not commit, if any."""
+        self._faults = HourlyWarnings(_logger)
 
     def spoil(self, xid: str, reason: str) -> None:
         """Keep a block of this client from committing, even if the nodes learn of no failure."""
@@ -216,7 +218,10 @@ class Initiator:
                 async with step_of(status, "check").barrier(db) as done:
                     has_committed = done
             except Exception as failure:  # noqa: BLE001 - the block's own error is raised
-                _logger.warning("message %s will be checked later: %r", message_id, failure)
+                # The second failure usually follows from the first, such as a lost connection.
+                text = "message %s will be checked later, after %s"
+                self._faults.fault((text, type(error)), text, message_id, reason_of(error))
+                error.add_note(f"the check of message {message_id} failed too: {failure!r}")
                 return
             await on_loop(self._release(status, has_committed, reason_of(error)))
             if has_committed:
@@ -259,7 +264,9 @@ class Initiator:
                 message.id, commit=has_committed, reason=reason, began_ms=message.began_ms
             )
         except SsGovernError as error:
-            _logger.warning("message %s will be checked later: %s", message.id, error)
+            self._faults.fault(
+                error.code, "message %s will be checked later: %s", message.id, error
+            )
             return
         if has_committed and status.state != pb.OPEN and not _outcome_of(status).committed:
             _logger.error("message %s was dropped after its commit: %s", message.id, status.reason)

@@ -17,6 +17,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.transactions import context, limits
 from ssgovern.sdk.transactions.barrier_table import BarrierTables
@@ -86,6 +87,7 @@ class Participant:
         self._worker: Worker | None = None
         self._process = client.runtime.random_bytes(8).hex()
         self._lanes: list[str] = []
+        self._faults = HourlyWarnings(_logger)
 
     @property
     def any_resource(self) -> str:
@@ -229,7 +231,8 @@ class Participant:
             if inspect.iscoroutinefunction(served.handler(name)):
                 running.cancel()
             reason = f"no end in {served.timeout_s:g} s"
-            _logger.warning("%r failed, and will be repeated: %s", step, reason)
+            kind = step.resource, step.order, reason
+            self._faults.fault(kind, "%r failed, and will be repeated: %s", step, reason)
             return pb.Answer(result=pb.RETRY, reason=reason)
 
     async def _answer_in_slot(self, step: Step, order: pb.Order) -> pb.Answer:
@@ -255,10 +258,12 @@ class Participant:
             _check_block(step)
             if step.order == "check" and not isinstance(returned, bool):
                 raise TypeError("a `check` handler returns what `step.barrier(db)` yields")
-        except Exception as error:
+        except Exception as error:  # noqa: BLE001 - logged with its traceback
             if _is_refusal(error):
                 return pb.Answer(result=pb.REFUSED, reason=reason_of(_first_of(error)))
-            _logger.warning("%r failed, and will be repeated", step, exc_info=True)
+            # An error's text may name the transaction, so only its type tells faults apart.
+            kind = step.resource, step.order, type(error)
+            self._faults.fault(kind, "%r failed, and will be repeated", step, exc_info=True)
             return pb.Answer(result=pb.RETRY, reason=reason_of(error))
         if step.order == "check" and not returned:
             return pb.Answer(result=pb.REFUSED)

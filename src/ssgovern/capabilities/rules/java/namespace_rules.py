@@ -16,6 +16,7 @@ from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import RuleBook
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.client.operating.namesakes import GroupPresence, is_one_service
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.language.model import RuleDocument
@@ -45,6 +46,7 @@ class NamespaceRules:
         self._due_s: float | None = None
         self._loading = asyncio.Lock()
         self._combined: tuple[object, RuleBook] | None = None
+        self._faults = HourlyWarnings(_logger)
 
     async def load(self) -> None:
         """Wait for the first listing. Raises its errors."""
@@ -58,8 +60,8 @@ class NamespaceRules:
             try:
                 await self._list()
             except SsGovernError as error:
-                namespace = self._registry.namespace
-                _logger.warning("the groups of Java services in %s are stale: %s", namespace, error)
+                text = "the groups of Java services in %s are stale: %s"
+                self._faults.fault(error.code, text, self._registry.namespace, error)
 
     async def _list(self) -> None:
         listed = {(e.service, e.group): e.revision for e in await self._registry.services()}

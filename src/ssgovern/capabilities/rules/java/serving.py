@@ -21,6 +21,7 @@ from ssgovern.capabilities.rules.java.namespace_rules import NamespaceRules
 from ssgovern.capabilities.rules.java.sources import DubboProviders, RuleSource, StoredItems
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import DEFAULT_GROUP, Pattern, ServiceKey
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.client.following.watch import Target
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
@@ -121,6 +122,7 @@ class JavaItems:
         self._woken = asyncio.Event()
         context.start(self._update_stale(), "rules for java")
         context.start(self._refresh_groups(), "groups for java")
+        self._faults = HourlyWarnings(_logger)
 
     def open(self, key: ServiceKey, on_change: Callable[[], None]) -> JavaItem | None:
         """Return the item for a key; None if neither Sentinel nor Dubbo reads rules from it."""
@@ -276,7 +278,8 @@ class JavaItems:
                     try:
                         await item.read()
                     except SsGovernError as error:
-                        _logger.warning("rules for Java in %s are stale: %s", item.namespace, error)
+                        text = "rules for Java in %s are stale: %s"
+                        self._faults.fault(item.namespace, text, item.namespace, error)
                         failed.add(item.namespace)
                     await asyncio.sleep(0)
                 if not item.is_closed and item.namespace in failed:

@@ -27,6 +27,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition, NodeId, ServiceKey, shard_of
 from ssgovern.runtime import Runtime
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.addresses import Address
 from ssgovern.sdk.client.connecting.credentials import Credential
@@ -112,6 +113,7 @@ class Nodes:
         self._consulted: NodeLink | None = None
         """A node that is being dialled only for its map."""
         self._closed = False
+        self._faults = HourlyWarnings(_logger)
         self.state = ConnectionState(connected=False, since=self._now())
         watches.bind(self)
 
@@ -165,7 +167,7 @@ class Nodes:
                 try:
                     await self._fetch_map(link, channel, follow=link is self.home)
                 except SsGovernError as error:
-                    _logger.info("no shard map from %s: %s", link.name, error)
+                    self._note("no shard map from %s: %s", link.name, str(error))
                     link.map_version = 0
                 turn = 0 if self.map.version > version else turn + 1
                 fruitless = fruitless + 1 if turn else 0
@@ -390,6 +392,7 @@ class Nodes:
         if link is self._consulted:
             self._consulted = None
         link.reason = ""
+        self._faults.clear()
         link.feeder.on_connected()
         if self._claims.due_at(link):
             link.claims_due.set()
@@ -553,13 +556,13 @@ class Nodes:
         was = self.state
         if self.home is not None:
             if cause is not None and not self._closed:
-                _logger.info("no connection to %s: %s", address, reason)
+                self._note("no connection to %s: %s", str(address), reason)
             return
         if was.connected and not self._closed and not isinstance(cause, ClosedError):
             why = reason.removeprefix(f"connection to {address}: ")
             _logger.warning("connection to %s lost: %s", address, why)
-        elif was.reason != reason and not self._closed:
-            _logger.info("no connection to %s: %s", address, reason)
+        elif not self._closed:
+            self._note("no connection to %s: %s", str(address), reason)
         self.state = ConnectionState(
             connected=False,
             since=self._now() if was.connected else was.since,
@@ -568,6 +571,9 @@ class Nodes:
             reason=reason,
         )
         self._announce(was)
+
+    def _note(self, message: str, *arguments: str) -> None:
+        self._faults.fault((message, arguments), message, *arguments, level=logging.INFO)
 
     def _announce(self, was: ConnectionState) -> None:
         if self.state != was:

@@ -34,6 +34,7 @@ from ssgovern.model import (
     instance_id,
 )
 from ssgovern.model.health import CheckState
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.connecting.backoff import Backoff
 from ssgovern.sdk.client.connecting.session import ClientSession
@@ -339,6 +340,7 @@ class Pending:
         session, registration = self._session, self._registration
         loop = asyncio.get_running_loop()
         backoff = Backoff(session.runtime.rng, first_s=RETRY_FIRST_S, most_s=RETRY_MOST_S)
+        faults = HourlyWarnings(_logger)
         while True:
             might_exist = self.may_exist
             try:
@@ -359,7 +361,8 @@ class Pending:
                     self.may_exist = might_exist
                     _logger.error("%s is not registered: %s", registration.key, error)
                     return
-                _logger.info("%s is not registered yet: %s", registration.key, error)
+                text = "%s is not registered yet: %s"
+                faults.fault(error.code, text, registration.key, error, level=logging.INFO)
             await asyncio.sleep(backoff.next_pause_s())
 
     def _on_ended(self, task: asyncio.Task[None]) -> None:

@@ -41,6 +41,7 @@ from ssgovern.core.replication.runs import Held, ReceivedRun
 from ssgovern.core.storage.format import LogEntry, cut_record, epoch_promise
 from ssgovern.errors import DiskFullError
 from ssgovern.model import LogPosition, NodeId, ShardId
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.components import make_part
 from ssgovern.server.node.shards.applier import Applier
@@ -108,6 +109,7 @@ class ReplicaDriver:
         self._collecting: tuple[Write | None, list[_Work | _RunsWork]] = (None, [])
         """The write being collected for the next batch, and the effects that wait for it."""
         self.installed = 0
+        self._faults = HourlyWarnings(log)
 
     def do(self, group: TaskGroup, hosted: HostedShard, effects: list[Effect]) -> None:
         """Perform a replica's effects now, or queue them behind its pending writes."""
@@ -310,7 +312,8 @@ class ReplicaDriver:
         try:
             await self._snapshots.keep(shard, position, chunks)
         except DiskFullError as error:
-            log.warning("no space for the snapshot of shard %d, trying again: %s", shard, error)
+            text = "no space for the snapshot of shard %d, trying again: %s"
+            self._faults.fault(text, text, shard, error)
             return False
         return True
 

@@ -24,6 +24,7 @@ from ssgovern.core.storage.snapshot import list_shards, remove_snapshots, write_
 from ssgovern.errors import DiskFullError
 from ssgovern.model import LogPosition, ShardId
 from ssgovern.runtime import Disk
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.server.node.shards.log_driver import LogDriver
 
 log = logging.getLogger("ssgovern.snapshots")
@@ -80,6 +81,7 @@ class SnapshotDriver:
         self.taken = 0
         self.last_s: float | None = None
         """Loop time of the last snapshot."""
+        self._faults = HourlyWarnings(log)
 
     @property
     def kept(self) -> int:
@@ -112,7 +114,8 @@ class SnapshotDriver:
                 # Count the whole log as growth since the last snapshots, so that the next check
                 # retries even if the log does not grow further.
                 self._left_bytes = 0
-                log.error("not all snapshots taken, the log keeps growing: %s", error)
+                text = "not all snapshots taken, the log keeps growing: %s"
+                self._faults.fault(text, text, error, level=logging.ERROR)
                 await asyncio.sleep(_AFTER_FULL_S)
 
     async def snapshot_all(self, *, empty_too: bool = True) -> int:

@@ -30,6 +30,7 @@ from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.errors import SsGovernError
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.health.placement import stands_alone
 from ssgovern.server.node.lifecycle import RunContext
@@ -183,10 +184,12 @@ def _now_s() -> float:
 
 
 async def _repeat(step: Callable[[], Awaitable[None]], pause_s: float) -> None:
+    faults = HourlyWarnings(log)
     while True:
         try:
             await step()
-        except Exception:
+        except Exception as error:  # noqa: BLE001 - logged with its traceback
             # The outermost loop: a bug in reporting faults must not stop the node.
-            log.exception("the cluster's findings were not sent; trying again")
+            text = "the cluster's findings were not sent; trying again"
+            faults.fault(type(error), text, level=logging.ERROR, exc_info=True)
         await asyncio.sleep(pause_s)
