@@ -15,8 +15,11 @@ from support.certificates import HERE, Dialler, Papers, ca, node_certificate, no
 from support.clusters import Cluster, Load, is_whole, until_status
 from support.ports import free_port
 from support.processes import NodeProcess
+from support.proxies import get
+from support.waiting import wait_until
 
 import ssgovern
+import ssgovern.blocking
 from ssgovern.errors import PeerRefusedError
 from ssgovern.sdk.client.connecting.tls import TlsOption
 from ssgovern.server.node.tls.certificates import issue
@@ -53,7 +56,7 @@ def node(papers: Papers, tmp_path: Path) -> Iterator[NodeProcess]:
     process.kill()
 
 
-async def why_not(node: NodeProcess, tls: TlsOption) -> str:
+async def why_not(node: NodeProcess, tls: TlsOption | None) -> str:
     async with ssgovern.connect(node.address, tls=tls, timeout=1.0) as registry:
         with pytest.raises(ssgovern.UnavailableError) as caught:
             await registry.get("orders")
@@ -228,3 +231,50 @@ async def no_peer_without_certificate(papers: Papers, cluster: Cluster) -> None:
         await asked(channel, MessageType.PEER_HELLO, encode(hello))
     channel.abort()
     await channel.wait_lost()
+
+
+def test_the_sdk_reads_the_commands_variables_and_never_falls_back(
+    node: NodeProcess, papers: Papers, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: pods with the manual's three variables stayed unregistered."""
+    plain = NodeProcess(tmp_path / "plain", "--http-port", "0")
+    plain.start()
+    files = {"CA": papers.ca, "CERT": papers.client_cert, "KEY": papers.client_key}
+    for name, file in files.items():
+        monkeypatch.setenv(f"SS_GOVERN_TLS_{name}", str(file))
+    try:
+        for address, options in ((node.address, {}), (plain.address, {"tls": False})):
+            with ssgovern.blocking.connect(address, timeout=ANSWER_S_MAX, **options) as registry:
+                assert not registry.get("orders")
+        assert "TLS is set by SS_GOVERN_TLS_CA" in asyncio.run(why_not(plain, None))
+    finally:
+        plain.kill()
+    assert "SS_GOVERN_TLS_CA" in asyncio.run(why_not(node, False))
+    monkeypatch.setenv("SS_GOVERN_TLS_CA", str(tmp_path / "missing.pem"))
+    with pytest.raises(ssgovern.InvalidArgumentError, match=r"missing\.pem.*SS_GOVERN_TLS_CA"):
+        ssgovern.connect(node.address)
+    with ssgovern.blocking.connect(node.address, tls=shown(papers), timeout=ANSWER_S_MAX) as given:
+        assert not given.get("orders")
+
+
+def test_govern_registers_with_the_variables_alone(
+    node: NodeProcess, papers: Papers, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The program has no `tls` argument."""
+    files = {"CA": papers.ca, "CERT": papers.client_cert, "KEY": papers.client_key}
+    for name, file in files.items():
+        monkeypatch.setenv(f"SS_GOVERN_TLS_{name}", str(file))
+    monkeypatch.setenv("SS_GOVERN_SERVER", node.address)
+    program = (
+        "import ssgovern.wsgi, wsgiref.simple_server as simple;"
+        f"app = ssgovern.wsgi.govern(simple.demo_app, service='web', port={(port := free_port())});"
+        f"simple.make_server('127.0.0.1', {port}, app).serve_forever()"
+    )
+    with (
+        subprocess.Popen([sys.executable, "-c", program]) as process,
+        ssgovern.blocking.connect(timeout=ANSWER_S_MAX) as registry,
+    ):
+        try:
+            wait_until(lambda: get(port)[0] == 200 and len(registry.get("web")) == 1)
+        finally:
+            process.kill()

@@ -110,7 +110,7 @@ class Demonstration(ABC):
         return code
 
     def _connected(self) -> Registry:
-        return connect(self._address)
+        return connect(self._address, tls=False)
 
     def _invite(self) -> None:
         """Print the introduction to the suggested next steps."""

@@ -176,7 +176,7 @@ def connect(
     timeout: float = 10.0,
     on_connection: client.OnConnection | None = None,
     runtime: Runtime | None = None,
-    tls: TlsOption = False,
+    tls: TlsOption | None = None,
     token: str | None = None,
 ) -> Registry:
     """Return a client of the registry, to be used with `with`. See `ssgovern.connect`.

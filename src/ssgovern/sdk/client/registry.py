@@ -121,7 +121,7 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         timeout: float,
         on_connection: OnConnection | None,
         runtime: Runtime,
-        tls: TlsOption = False,
+        tls: TlsOption | None = None,
         token: TokenSource | None = None,
     ) -> None:
         check_name("namespace", arguments.text("namespace", namespace))
@@ -813,7 +813,7 @@ def connect(
     timeout: float = 10.0,
     on_connection: OnConnection | None = None,
     runtime: Runtime | None = None,
-    tls: TlsOption = False,
+    tls: TlsOption | None = None,
     token: TokenSource | None = None,
 ) -> Registry:
     """Return a client of the registry, to be used with `async with`.
@@ -824,9 +824,12 @@ def connect(
     `timeout` is the limit in seconds for requests that do not set their own; the default is long
     enough for a failover. `on_connection` is called with each new state of the connection.
 
-    `tls` is True for the system's CAs, the path of a CA's file, or a `Tls`. An unusable file raises
-    InvalidArgumentError. `token` identifies the caller where access is controlled. It defaults to
-    the environment's SS_GOVERN_TOKEN, or the content of the file SS_GOVERN_TOKEN_FILE.
+    `tls` is True for the system's CAs, the path of a CA's file, a `Tls`, or False for plain text.
+    By default it follows SS_GOVERN_TLS_CA and the command's other variables for TLS. An unusable
+    file raises InvalidArgumentError.
+
+    `token` identifies the caller where access is controlled. It defaults to the environment's
+    SS_GOVERN_TOKEN, or the content of the file SS_GOVERN_TOKEN_FILE, which may be replaced.
     """
     return Registry(
         addresses,

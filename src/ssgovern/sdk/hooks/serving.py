@@ -30,7 +30,7 @@ class Connecting(TypedDict, total=False):
     namespace: str
     client_name: str
     timeout: float
-    tls: TlsOption
+    tls: TlsOption | None
     token: TokenSource | None
     cache_dir: str
     """The disk cache's directory, for the connection that subscribes to services and rules.

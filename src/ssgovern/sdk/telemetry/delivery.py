@@ -77,8 +77,7 @@ class ReportSender:
             if self.is_accepted:
                 _logger.warning("reports of %s are dropped: %s", sender["service"], error.message)
             self.is_accepted = False
-            # Refresh the collectors' endpoints soon, because the client may have a newer token by
-            # now.
+            # The collector itself may have been excluded, so refresh the list soon.
             self._finder.is_doubted = True
             return True
         return not outbox.has_unsent and not outbox.in_doubt
@@ -92,7 +91,7 @@ class ReportSender:
                 for name, value in sender.items():
                     setattr(report, name, value)
                 report.sent_ms = round(time.time() * 1000.0)
-                posting.post(connection, endpoint, report)
+                posting.post(connection, self._finder.with_present_token(endpoint), report)
         except PermissionDeniedError:
             outbox.abandon(endpoint.id)
             raise

@@ -12,12 +12,14 @@ import contextlib
 import logging
 import threading
 from collections.abc import Mapping
+from dataclasses import replace
 
 from ssgovern.errors import ClosedError, InvalidArgumentError, SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.model.topics import Usage
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.connecting.addresses import parse_addresses
+from ssgovern.sdk.client.connecting.credentials import Credential
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import item_source
 from ssgovern.sdk.configuration.following import ItemFollower
@@ -52,6 +54,12 @@ class CollectorFinder:
         self.has_asked = threading.Event()
         self.is_doubted = False
         """Set by the reporter when a collector failed, to refresh the list sooner."""
+        self._credential: Credential | None = None
+
+    def with_present_token(self, endpoint: CollectorEndpoint) -> CollectorEndpoint:
+        """Return an endpoint with the client's token, which may be newer than the list."""
+        credential = self._credential
+        return endpoint if credential is None else replace(endpoint, token=credential.token)
 
     async def run(self, registry: Registry) -> None:
         """Refresh the list until cancelled. While no node answers, the last list stays."""
@@ -80,6 +88,7 @@ class CollectorFinder:
 
     async def _refresh(self, registry: Registry) -> None:
         client = registry.capability("telemetry")
+        self._credential = client.credential
         local_host = await client.local_host(timeout=_ASK_S)
         self.local_host = self.local_host or local_host
         found = await find_collectors(client, timeout=_ASK_S)

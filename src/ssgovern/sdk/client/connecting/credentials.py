@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.errors import HelloRequiredError, InvalidArgumentError, UnavailableError
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.client import arguments
 from ssgovern.text import decode_text
 from ssgovern.transport.channel import Channel
@@ -25,6 +26,15 @@ _logger = logging.getLogger("ssgovern.client")
 
 VARIABLE = "SS_GOVERN_TOKEN"
 FILE_VARIABLE = "SS_GOVERN_TOKEN_FILE"
+FILE_CHECK_S = 2.0
+"""How often a connection looks for a replaced token file."""
+
+
+class FileToken(str):
+    """A token that remembers its file, so that a client can follow the file's replacement."""
+
+    __slots__ = ("file",)
+    file: str
 
 
 class ChallengeResponder(NamedTuple):
@@ -50,11 +60,28 @@ class Credential:
         self._last = "" if isinstance(source, ChallengeResponder) else token_of(source, session_id)
         if source is None and (warning := ignored_file_warning()):
             _logger.warning("%s", warning)
+        self.file = _file_of(source)
+        """The file that may be replaced while the client runs; empty if there is none."""
+        self.faults = HourlyWarnings(_logger)
 
     @property
     def token(self) -> str:
         """The token of the latest hello; empty if the source is a `ChallengeResponder`."""
         return self._last
+
+    def adopt(self, token: str) -> None:
+        """Use a token from `reload` from now on."""
+        self._last = token
+
+    def reload(self) -> str:
+        """Return the source's present token, or the previous one if the source is unusable."""
+        assert not isinstance(self._source, ChallengeResponder), "it has no token of its own"
+        try:
+            return token_of(read_token(self.file) if self.file else self._source, self._session_id)
+        except InvalidArgumentError as error:
+            text = "cannot reload the token, using the previous one: %s"
+            self.faults.fault(error.message, text, error)
+            return self._last
 
     async def show(self, channel: Channel, expected_node: int, deadline: float) -> str:
         """Return the token to send in the hello of a new connection.
@@ -65,10 +92,7 @@ class Credential:
         """
         if isinstance(self._source, ChallengeResponder):
             return await self._answer(self._source, channel, expected_node, deadline)
-        try:
-            self._last = token_of(self._source, self._session_id)
-        except InvalidArgumentError as error:
-            _logger.warning("cannot reload the token, using the previous one: %s", error)
+        self._last = self.reload()
         return self._last
 
     async def _answer(
@@ -109,6 +133,14 @@ def token_of(source: str | Callable[[bytes], str] | None, session_id: bytes) -> 
     return source
 
 
+def _file_of(source: TokenSource | None) -> str:
+    file = source.file if isinstance(source, FileToken) else ""
+    if source is None and not os.environ.get(VARIABLE, "").strip():
+        file = os.environ.get(FILE_VARIABLE, "")
+    # A pipe can be read only once.
+    return os.path.abspath(file) if os.path.isfile(file) else ""
+
+
 def ignored_file_warning() -> str:
     """Return a warning if `SS_GOVERN_TOKEN` hides another token in `SS_GOVERN_TOKEN_FILE`.
 
@@ -142,7 +174,7 @@ def _call_factory(make: Callable[[bytes], str], session_id: bytes) -> str:
     return token
 
 
-def read_token(file: str) -> str:
+def read_token(file: str) -> FileToken:
     """Return the token in a file, which holds nothing else. Raises InvalidArgumentError."""
     try:
         text = decode_text(Path(file).read_bytes()).strip()
@@ -155,4 +187,6 @@ def read_token(file: str) -> str:
         ) from error
     if not text:
         raise InvalidArgumentError(f"there is no token in {file}", field="token")
-    return text
+    token = FileToken(text)
+    token.file = file
+    return token

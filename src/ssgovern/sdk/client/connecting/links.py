@@ -16,6 +16,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from contextlib import suppress
 from contextvars import Context
 from typing import Protocol, TypeVar
 
@@ -28,16 +29,18 @@ from ssgovern.errors import (
     RemoteProtocolError,
     SsGovernError,
     UnavailableError,
+    UnsupportedTypeError,
 )
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.addresses import Address
 from ssgovern.sdk.client.connecting.backoff import Backoff
-from ssgovern.sdk.client.connecting.credentials import Credential
+from ssgovern.sdk.client.connecting.credentials import FILE_CHECK_S, Credential
 from ssgovern.sdk.client.connecting.forked import kept_from_children
 from ssgovern.sdk.client.connecting.heartbeats import Beat, HeartbeatSchedule
 from ssgovern.sdk.client.connecting.introduction import Introduction
+from ssgovern.sdk.client.connecting.tls import with_origin
 from ssgovern.sdk.client.following.feeds import Feeder
 from ssgovern.transport.channel import Channel, open_channel
 from ssgovern.transport.keepalive import since_last_packet_s, start_keepalive
@@ -64,6 +67,8 @@ The delay applies to a node that now leads a shard which this client uses.
 """
 IDLE_CLOSE_S = 30.0
 """An unused connection is closed after this long."""
+_REJECTED_TOKEN_S = 10.0
+"""The pause after a node has rejected a new token, because it audits each rejection."""
 
 
 class _IdleError(UnavailableError):
@@ -420,7 +425,7 @@ class NodeLinks:
                 tls=self._tls,
             )
         except UnavailableError as error:
-            owner.on_unreachable(expected, address, error)
+            owner.on_unreachable(expected, address, with_origin(error, self._tls))
             return False
         if self._closing.is_set():
             channel.abort()
@@ -440,7 +445,7 @@ class NodeLinks:
         cause: SsGovernError | None = None
         link: NodeLink | None = None
         try:
-            hello = await self._hello(channel, address, expected)
+            hello, token = await self._hello(channel, address, expected)
             if self._closing.is_set():
                 raise ClosedError("the client was closed")
             link = forwarder.link = self._adopt(channel, address, expected, hello)
@@ -452,6 +457,8 @@ class NodeLinks:
             async with TaskGroup() as group:
                 group.create_task(self._keep_alive(link, channel, beats))
                 group.create_task(self._work(link, channel, hello))
+                if self._credential.file:
+                    group.create_task(self._follow_token(channel, token))
         except* SsGovernError as errors:
             cause = _first_of(errors)
         finally:
@@ -470,7 +477,8 @@ class NodeLinks:
 
     async def _hello(
         self, channel: Channel, address: Address, expected: NodeLink | None
-    ) -> native_pb2.HelloResponse:
+    ) -> tuple[native_pb2.HelloResponse, str]:
+        """Return the node's response, and the token that it has accepted."""
         deadline = asyncio.get_running_loop().time() + HELLO_TIMEOUT_S
         meant_for = NodeId(0) if expected is None else expected.node_id
         token = await self._credential.show(
@@ -490,7 +498,28 @@ class NodeLinks:
         if lost is None and latest is not None and latest[1] is channel:
             # Remove the entry only if no other hello to this address is unanswered.
             del self._unanswered[address]
-        return hello
+        return hello, token
+
+    async def _follow_token(self, channel: Channel, used: str) -> None:
+        """Show the node each new token of the file. The connection and its requests go on."""
+        credential, pause_s = self._credential, FILE_CHECK_S
+        while not await channel.wait_lost(pause_s):
+            token, pause_s = credential.reload(), FILE_CHECK_S
+            if token == used:
+                continue
+            again = native_pb2.HelloRequest(session_id=self._hello_request.session_id, token=token)
+            deadline = asyncio.get_running_loop().time() + HELLO_TIMEOUT_S
+            try:
+                # A node before 0.8 receives the new token only with the next connection.
+                with suppress(UnsupportedTypeError):
+                    await channel.send_request(MessageType.HELLO, encode(again), deadline)
+            except SsGovernError as error:
+                if channel.is_open:
+                    text = "the new token in %s was not accepted, so the old one stays in use: %s"
+                    credential.faults.fault((text, token, error.code), text, credential.file, error)
+                pause_s = _REJECTED_TOKEN_S
+            else:
+                credential.adopt(used := token)
 
     def _adopt(
         self,

@@ -13,7 +13,7 @@ import ssl
 from dataclasses import dataclass
 from typing import TypeAlias
 
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.errors import Cause, InvalidArgumentError, UnavailableError
 from ssgovern.transport.tls import TlsDialler, Trust
 from ssgovern.transport.tls_context import Marks, OwnCertificate, dialling_context, marks_of
 
@@ -42,8 +42,18 @@ for any other setting.
 """
 
 
-def dialler_of(option: TlsOption) -> TlsDialler | None:
-    """Return the dialler for an option, or None if TLS is off. Raises InvalidArgumentError."""
+_SWITCH = "SS_GOVERN_TLS"
+_FILE_VARIABLES = "SS_GOVERN_TLS_CA", "SS_GOVERN_TLS_CERT", "SS_GOVERN_TLS_KEY"
+_ON, _OFF = ("1", "true", "t", "yes", "y", "on"), ("", "0", "false", "f", "no", "n", "off")
+
+
+def dialler_of(option: TlsOption | None) -> TlsDialler | None:
+    """Return the dialler for an option, or None if TLS is off. Raises InvalidArgumentError.
+
+    None stands for the environment's variables, which are those of the command.
+    """
+    if option is None:
+        return _dialler_of_environment()
     if isinstance(option, bool):
         return FileDialler(Tls()) if option else None
     if isinstance(option, (str, os.PathLike)):
@@ -57,10 +67,35 @@ def dialler_of(option: TlsOption) -> TlsDialler | None:
     return option
 
 
+def _dialler_of_environment() -> FileDialler | None:
+    switch = os.environ.get(_SWITCH, "").strip().lower()
+    if switch not in (*_ON, *_OFF):
+        raise InvalidArgumentError(f"{_SWITCH} must be 1 or 0, not {switch!r}", field="tls")
+    files = {name: os.environ.get(name) or None for name in _FILE_VARIABLES}
+    names = [name for name, file in files.items() if file] or [_SWITCH] * (switch in _ON)
+    if not names:
+        return None
+    origin = f"TLS is set by {', '.join(names)}"
+    try:
+        return FileDialler(Tls(*files.values()), origin)
+    except InvalidArgumentError as error:
+        raise InvalidArgumentError(f"{error.message} ({origin})", **error.fields) from None
+
+
+def with_origin(error: UnavailableError, dialler: TlsDialler | None) -> UnavailableError:
+    """Name the variables that have turned TLS on in the error of a failed handshake."""
+    is_of_tls = error.fields.get("cause", Cause.SILENT) != Cause.SILENT
+    if is_of_tls and isinstance(dialler, FileDialler) and dialler.origin:
+        return UnavailableError(f"{error.message} ({dialler.origin})", **error.fields)
+    return error
+
+
 class FileDialler:
     """Dials with the current contents of the files that a `Tls` names."""
 
-    def __init__(self, tls: Tls) -> None:
+    def __init__(self, tls: Tls, origin: str = "") -> None:
+        self.origin = origin
+        """For messages, the variables that the settings come from."""
         self._tls = tls
         self._ca = None if tls.ca is None else os.fspath(tls.ca)
         self._own_certificate = _own_certificate(tls)

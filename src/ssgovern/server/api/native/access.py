@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 
+from ssgovern import limits
 from ssgovern.core.controller.access_codec import change_to_wire, state_to_show
 from ssgovern.core.registry.sessions import ServerSession, SessionTable
 from ssgovern.core.registry.subscriptions import MaskedPattern, Target
@@ -17,12 +18,14 @@ from ssgovern.errors import (
     PermissionDeniedError,
     SsGovernError,
     UnauthenticatedError,
+    UnavailableError,
+    UnsupportedTypeError,
 )
 from ssgovern.model import Pattern, ServiceKey
 from ssgovern.model.topics import is_service
 from ssgovern.server.api.native import audit
 from ssgovern.server.api.native.connection import Handler, NativeConnection
-from ssgovern.server.service.access import TO_READ, TOKEN, Access, Principal
+from ssgovern.server.service.access import INTERNAL, TO_READ, TOKEN, Access, Principal
 from ssgovern.server.service.access_audit import BACK_UP, admit_to_access
 from ssgovern.server.service.audit import OperationDeniedError
 from ssgovern.wire.codec import decode, key_from_wire
@@ -190,6 +193,7 @@ def _reads_everything(principal: Principal | None) -> bool:
 
 _unnamed = _everywhere("admin")
 GUARDS: dict[int, RightCheck] = {
+    MessageType.HELLO: _nothing,
     MessageType.GOODBYE: _nothing,
     MessageType.UNSUBSCRIBE: _nothing,
     MessageType.SHARD_MAP: _any_right,
@@ -275,6 +279,29 @@ def recheck_connections(
             connection.refuse(error)
 
 
+def _replace_token(
+    connection: NativeConnection, session: ServerSession, request_id: int, body: bytes
+) -> None:
+    """Handle a second hello, which gives an open connection another token."""
+    request, host = decode(native_pb2.HelloRequest, body), connection.host
+    if request.session_id != session.id:
+        raise UnsupportedTypeError("a second hello can only replace its own session's token")
+    old, new = connection.principal, host.authenticate(connection, request)
+    if _rights_of(old) != _rights_of(new):
+        # Subscriptions and waiting requests were admitted with the old rights.
+        connection.refuse(UnavailableError("the new token has other rights: connect again"))
+        return
+    if old is not None and old.credential.startswith(TOKEN):
+        host.access.uses.note(old.credential.removeprefix(TOKEN))
+    connection.principal = new
+    connection.token = request.token[: limits.ACCESS_TOKEN_BYTES_MAX + 1]
+    connection.reply(MessageType.HELLO, request_id, b"")
+
+
+def _rights_of(who: Principal | None) -> object:
+    return who and (who.everywhere, who.somewhere, who.implied, who.credential == INTERNAL)
+
+
 def _check_followed(access: Access, principal: Principal | None, target: Target) -> None:
     """Raise if a change in the principal's rights has invalidated a subscription.
 
@@ -350,4 +377,4 @@ def _connected(sessions: SessionTable) -> dict[str, list[bytes]]:
     return found
 
 
-HANDLERS: dict[int, Handler] = {MessageType.ACCESS: _access}
+HANDLERS: dict[int, Handler] = {MessageType.ACCESS: _access, MessageType.HELLO: _replace_token}

@@ -523,7 +523,8 @@ _NO_TLS = encode_frame(
     0,
     error_to_wire(
         RemoteProtocolError(
-            "this port speaks TLS: connect with it (tls=, --tls-ca)", cause=Cause.TLS
+            "this port speaks TLS: connect with it (SS_GOVERN_TLS_CA, tls= or --tls-ca)",
+            cause=Cause.TLS,
         )
     ).SerializeToString(),
 )
