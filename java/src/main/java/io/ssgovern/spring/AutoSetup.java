@@ -1,5 +1,6 @@
 package io.ssgovern.spring;
 
+import io.ssgovern.spring.nodes.Token;
 import io.ssgovern.spring.sentinel.SentinelSetup;
 import io.ssgovern.spring.sentinel.TokenFilter;
 import io.ssgovern.spring.settings.Leftovers;
@@ -50,8 +51,9 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
         && !Settings.isSet(environment, DUBBO_LABELS)) {
       derived.put(DUBBO_LABELS, dubboLabels(environment));
     }
-    String own = Settings.text(environment, "ssgovern.token");
-    String token = (own.isEmpty() ? environment.getProperty("SS_GOVERN_TOKEN", "") : own).trim();
+    SsGovernProperties settings =
+        Binder.get(environment).bindOrCreate("ssgovern", SsGovernProperties.class);
+    String token = Token.of(settings, environment).current();
     if (!token.isEmpty()) {
       derived.putAll(endpointsOff(environment, token));
       if (ClassUtils.isPresent("ch.qos.logback.classic.LoggerContext", null)) {

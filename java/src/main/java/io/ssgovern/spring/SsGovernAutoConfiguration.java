@@ -7,7 +7,9 @@ import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.DiskCache;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.nodes.Servers;
 import io.ssgovern.spring.nodes.Tls;
+import io.ssgovern.spring.nodes.Token;
 import io.ssgovern.spring.registry.Discovery;
 import io.ssgovern.spring.registry.Heartbeats;
 import io.ssgovern.spring.registry.OwnRegistry;
@@ -71,14 +73,14 @@ public class SsGovernAutoConfiguration {
 
   @Bean
   Nodes ssGovernNodes(SsGovernProperties settings, ApplicationContext context) {
-    String token = Settings.or(settings.token(), context.getEnvironment(), "SS_GOVERN_TOKEN");
-    if (settings.token() == null && ignoresTokenFile(context.getEnvironment())) {
-      LogFactory.getLog(SsGovernAutoConfiguration.class)
-          .warn(
-              "The starter does not read SS_GOVERN_TOKEN_FILE: this application has the rights of"
-                  + " SS_GOVERN_TOKEN. Set ssgovern.token to the application's own token");
+    Environment environment = context.getEnvironment();
+    String warning = Token.warning(settings, environment);
+    if (!warning.isEmpty()) {
+      LogFactory.getLog(SsGovernAutoConfiguration.class).warn(warning);
     }
-    return new Nodes(settings.server(), settings.namespace(), token, Tls.of(settings, context));
+    Servers servers = new Servers(settings, environment);
+    Token token = Token.of(settings, environment);
+    return new Nodes(servers, settings.namespace(), token, Tls.of(settings, servers, context));
   }
 
   @Bean
@@ -87,7 +89,10 @@ public class SsGovernAutoConfiguration {
     String home = System.getProperty("user.home") + "/.cache/ss-govern/spring";
     List<Object> scope =
         Arrays.asList(
-            new TreeSet<>(settings.server()), settings.namespace(), settings.group(), service);
+            new TreeSet<>(new Servers(settings, environment).names),
+            settings.namespace(),
+            settings.group(),
+            service);
     DiskCache cache =
         new DiskCache(settings.cacheDir() == null ? home : settings.cacheDir(), Json.write(scope));
     Target.Caller caller = new Target.Caller(service, Settings.labelsOf(settings, environment));
@@ -159,10 +164,5 @@ public class SsGovernAutoConfiguration {
   @Bean
   Heartbeats ssGovernHeartbeats(ApplicationContext context, Follower follower) {
     return new Heartbeats(context, follower);
-  }
-
-  static boolean ignoresTokenFile(Environment environment) {
-    return !environment.getProperty("SS_GOVERN_TOKEN", "").isEmpty()
-        && !environment.getProperty("SS_GOVERN_TOKEN_FILE", "").isEmpty();
   }
 }

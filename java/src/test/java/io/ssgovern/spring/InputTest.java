@@ -17,16 +17,12 @@ import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.Collections;
-import java.util.HashMap;
-import java.util.Map;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.bind.DefaultValue;
-import org.springframework.core.env.MapPropertySource;
-import org.springframework.core.env.StandardEnvironment;
 import reactor.core.publisher.Mono;
 
 /** What the vectors cannot show: Java's own parsing, settings and threads. */
@@ -83,29 +79,6 @@ class InputTest {
     CallContext context =
         new CallContext("gray", "a=1,b=" + String.join("", Collections.nCopies(8180, "x")), true);
     assertEquals("ssg.lane=gray,a=1", context.baggageWith(null));
-  }
-
-  @Test
-  void unusableSettingsAreNamedWithoutTheToken() {
-    assertThrows(
-        IllegalArgumentException.class, () -> new Nodes(Arrays.asList("ftp://a"), "n", "", null));
-    Exception error =
-        assertThrows(
-            IllegalArgumentException.class,
-            () -> new Nodes(Arrays.asList("a"), "n", "ssg_1\n2", null));
-    assertFalse(error.getMessage().contains("ssg_1"));
-  }
-
-  @Test
-  void tokenFileBehindAnExportedTokenIsNoticed() {
-    Map<String, Object> variables = new HashMap<>();
-    StandardEnvironment environment = new StandardEnvironment();
-    environment.getPropertySources().remove("systemEnvironment");
-    environment.getPropertySources().addFirst(new MapPropertySource("variables", variables));
-    variables.put("SS_GOVERN_TOKEN", "ssg_1");
-    assertFalse(SsGovernAutoConfiguration.ignoresTokenFile(environment));
-    variables.put("SS_GOVERN_TOKEN_FILE", "cart.token");
-    assertTrue(SsGovernAutoConfiguration.ignoresTokenFile(environment));
   }
 
   @Test

@@ -16,7 +16,6 @@ import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.stream.Collectors;
 import javax.net.ssl.HttpsURLConnection;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLSocketFactory;
@@ -40,36 +39,20 @@ public final class Nodes {
 
   private final List<URI> servers;
   private final String prefix;
-  private final String token;
+  private final String hint;
+  private final Token token;
   private final SSLSocketFactory tls;
   private final Set<URI> answered = ConcurrentHashMap.newKeySet();
   private volatile int current;
 
-  /** Uses TLS for every server without a scheme, unless {@code tls} is null. */
-  public Nodes(List<String> servers, String namespace, String token, SSLContext tls) {
-    this.servers =
-        servers.stream().map(each -> parse(each.trim(), tls != null)).collect(Collectors.toList());
+  /** Without {@code tls}, a server with TLS is verified by the JDK's own authorities. */
+  public Nodes(Servers servers, String namespace, Token token, SSLContext tls) {
+    this.servers = servers.urls;
+    this.hint = servers.hint();
     this.prefix = "/api/v1/namespaces/" + Facts.quote(namespace, "") + "/";
-    this.token = token.trim();
-    if (servers.isEmpty()) {
-      throw new IllegalArgumentException("ssgovern.server is empty: name a node's HTTP port");
-    } else if (!this.token.matches("[!-~]*")) {
-      // The JDK's own complaint would quote the header.
-      throw new IllegalArgumentException("ssgovern.token has characters that no token has");
-    }
+    this.token = token;
     this.tls = tls == null ? null : tls.getSocketFactory();
-    current = ThreadLocalRandom.current().nextInt(servers.size());
-  }
-
-  /** Returns the URL of one entry of {@code ssgovern.server}. */
-  public static URI parse(String server, boolean hasTls) {
-    String url = server.contains("://") ? server : (hasTls ? "https://" : "http://") + server;
-    boolean lacksPort = !server.contains("://") && !server.matches(".*:\\d+/?");
-    URI uri = URI.create(url.replaceAll("/+$", "") + (lacksPort ? ":7421" : ""));
-    if (uri.getHost() == null || !uri.getScheme().matches("(?i)https?")) {
-      throw new IllegalArgumentException("ssgovern.server: write " + server + " as host:port");
-    }
-    return uri;
+    current = ThreadLocalRandom.current().nextInt(this.servers.size());
   }
 
   /** Returns the address of the interface through which nodes are reached. Sends nothing. */
@@ -95,23 +78,36 @@ public final class Nodes {
     for (int tried = 0; tried < servers.size(); tried++) {
       int index = (first + tried) % servers.size();
       try {
-        return exchange(servers.get(index), method, path, body, lease, wait);
+        return authorized(servers.get(index), method, path, body, lease, wait);
       } catch (RejectedException e) {
         throw e;
       } catch (IOException | IllegalArgumentException e) {
-        String hint =
-            answered.contains(servers.get(index))
-                ? ""
-                : "; is that a node's HTTP port, by default 7421?";
-        failure = new IOException(servers.get(index) + ": " + e + hint, e);
+        String advice = answered.contains(servers.get(index)) ? "" : hint;
+        failure = new IOException(servers.get(index) + ": " + e + advice, e);
         current = (index + 1) % servers.size();
       }
     }
     throw failure;
   }
 
-  private Json exchange(
+  private Json authorized(
       URI server, String method, String path, Object body, String lease, Duration wait)
+      throws IOException {
+    String sent = token.current();
+    try {
+      Json answer = exchange(server, method, path, body, lease, wait, sent);
+      token.onAccepted(sent);
+      return answer;
+    } catch (RejectedException e) {
+      if (e.status != 401 || !token.onRejected(sent)) {
+        throw e;
+      }
+      return exchange(server, method, path, body, lease, wait, token.current());
+    }
+  }
+
+  private Json exchange(
+      URI server, String method, String path, Object body, String lease, Duration wait, String sent)
       throws IOException {
     HttpURLConnection request =
         (HttpURLConnection) URI.create(server + prefix + path).toURL().openConnection();
@@ -124,8 +120,8 @@ public final class Nodes {
     request.setRequestMethod(method);
     request.setRequestProperty("accept", "application/json");
     request.setRequestProperty("content-type", "application/json");
-    if (!token.isEmpty()) {
-      request.setRequestProperty("authorization", "Bearer " + token);
+    if (!sent.isEmpty()) {
+      request.setRequestProperty("authorization", "Bearer " + sent);
     }
     if (lease != null) {
       request.setRequestProperty("lease", lease);
@@ -157,9 +153,11 @@ public final class Nodes {
   /** Names the setting that would prevent a rejection, or returns an empty text. */
   public static String advice(int status, String detail) {
     if (status == 401) {
-      return "; set ssgovern.token";
+      return "; set ssgovern.token, SS_GOVERN_TOKEN or SS_GOVERN_TOKEN_FILE";
     }
     boolean needsTls = status == 400 && detail.startsWith("this port speaks TLS");
-    return needsTls ? "; set ssgovern.tls-ca to the file with the nodes' CA certificate" : "";
+    return needsTls
+        ? "; set ssgovern.tls-ca or SS_GOVERN_TLS_CA to the file with the nodes' CA certificate"
+        : "";
   }
 }

@@ -21,17 +21,18 @@ public final class Tls {
   private Tls() {}
 
   /** Returns null if neither an SSL bundle nor a certificate authority is set. */
-  public static SSLContext of(SsGovernProperties settings, ApplicationContext context) {
+  public static SSLContext of(
+      SsGovernProperties settings, Servers servers, ApplicationContext context) {
     String bundle = Facts.present(settings.sslBundle());
     if (bundle == null) {
-      return Facts.present(settings.tlsCa()) == null ? null : trusting(settings.tlsCa());
+      return servers.authority.isEmpty() ? null : trusting(servers.tlsOrigin, servers.authority);
     } else if (!ClassUtils.isPresent("org.springframework.boot.ssl.SslBundles", null)) {
       throw new IllegalStateException("ssgovern.ssl-bundle needs Boot 3.1: set ssgovern.tls-ca");
     }
     return context.getBean(SslBundles.class).getBundle(bundle).createSslContext();
   }
 
-  private static SSLContext trusting(String location) {
+  private static SSLContext trusting(String origin, String location) {
     try (InputStream pem = ResourceUtils.getURL(location).openStream()) {
       KeyStore store = KeyStore.getInstance(KeyStore.getDefaultType());
       store.load(null, null);
@@ -48,7 +49,7 @@ public final class Tls {
       tls.init(null, trust.getTrustManagers(), null);
       return tls;
     } catch (IOException | GeneralSecurityException e) {
-      throw new IllegalArgumentException("ssgovern.tls-ca: cannot use " + location + ": " + e, e);
+      throw new IllegalArgumentException(origin + ": cannot use " + location + ": " + e, e);
     }
   }
 }

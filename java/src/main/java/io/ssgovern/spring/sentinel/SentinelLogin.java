@@ -1,6 +1,7 @@
 package io.ssgovern.spring.sentinel;
 
 import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.nodes.Servers;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.settings.Settings;
 import java.io.FileNotFoundException;
@@ -58,7 +59,7 @@ final class SentinelLogin implements BeanPostProcessor {
     String ofBundle = "spring.ssl.bundle.pem." + bundle + ".truststore.certificate";
     String location =
         bundle == null
-            ? settings.tlsCa()
+            ? new Servers(settings, environment).authority
             : Settings.text(environment, ConfigurationPropertyName.adapt(ofBundle, '.').toString());
     try {
       boolean isFile = Facts.present(location) != null && !location.matches("(?s)base64:.*|.*\n.*");

@@ -2,6 +2,8 @@ package io.ssgovern.spring.sentinel;
 
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.nodes.Servers;
+import io.ssgovern.spring.nodes.Token;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.settings.Libraries;
 import io.ssgovern.spring.settings.Settings;
@@ -73,12 +75,7 @@ public final class SentinelSetup {
   public SentinelSetup(Environment environment, Predicate<String> hasClass) {
     this.environment = environment;
     settings = Binder.get(environment).bindOrCreate("ssgovern", SsGovernProperties.class);
-    boolean hasTrust =
-        Facts.present(settings.sslBundle()) != null || Facts.present(settings.tlsCa()) != null;
-    servers =
-        settings.server().stream()
-            .map(each -> Nodes.parse(each.trim(), hasTrust))
-            .collect(Collectors.toList());
+    servers = new Servers(settings, environment).urls;
     hasTls = servers.stream().anyMatch(each -> "https".equalsIgnoreCase(each.getScheme()));
     service = settings.service() == null ? text("spring.application.name") : settings.service();
     if (hasClass.test("com.alibaba.cloud.sentinel.SentinelProperties")
@@ -178,7 +175,7 @@ public final class SentinelSetup {
   }
 
   private void deriveLogin() {
-    String token = Settings.or(settings.token(), environment, "SS_GOVERN_TOKEN").trim();
+    String token = Token.of(settings, environment).current();
     if (environment.getProperty(NACOS_TLS, Boolean.class, false)) {
       if (!login.verify(settings, environment)) {
         warnings.add(
