@@ -27,6 +27,7 @@ pytestmark = [
 ]
 
 _ANY_LANGUAGE = dict(blocks("en/guides/services/any-language.md"))
+_LANE = "{kind: lane, name: gray, enter: [{at: gateway, share: 5%}]}"
 _BASE, _GRAY = "stock base reserved book", "stock gray reserved book"
 _UNARY = 'return &reply, stock.Invoke(ctx, "/shop.Stock/Reserve", &item, &reply)'
 _STREAMING = """
@@ -55,7 +56,7 @@ def site() -> Iterator[Site]:
         site.env |= {f"OTEL_{e}_EXPORTER": "none" for e in ("METRICS", "LOGS")}
         site.env["OTEL_NODE_RESOURCE_DETECTORS"] = "none"
         site.env["OTEL_EXPORTER_OTLP_ENDPOINT"] = f"http://127.0.0.1:{free_port()}"
-        site.apply("{kind: lane, name: gray, enter: [{at: gateway, share: 5%}]}", options="")
+        site.apply(_LANE, options="")
         python = sys.executable, "-m", "http.server", "-b", "127.0.0.1", "-d", prices
         base, gray, http = (free_port() for _ in range(3))
         for each in (
@@ -128,6 +129,20 @@ def check_node(site: Site, options: str, *variables: str) -> None:
 def test_node_calls_http_and_grpc_with_both_flags(site: Site) -> None:
     """Regression: gRPC for Node.js sent its `xds:///` calls to the HTTP proxy."""
     check_node(site, "--proxy --xds")
+
+
+def test_a_request_enters_the_lane_at_the_proxy_port(site: Site) -> None:
+    """Envoy is the entrance for the program's gRPC calls, so no status blames `enter`."""
+    entrance = "{at: orders, match: {rpc: shop.Orders/Place}}"
+    site.apply(f"{{kind: lane, name: gray, enter: [{entrance}]}}")
+    try:
+        with orders(
+            site, f"--proxy --xds --proxy-port {(port := free_port())}", "node", "relay.js"
+        ):
+            assert replies(port, "unary") == {_GRAY}
+            assert "cannot obey" not in site.run("rules followers stock")
+    finally:
+        site.apply(_LANE)
 
 
 def test_node_calls_http_and_grpc_beside_a_company_proxy(site: Site) -> None:

@@ -225,7 +225,7 @@ _NATIVE_READS = """
     transactions.locks transactions.count_stuck checks.admit telemetry.backup
 """
 _CLIENTS_OWN = """
-    REGISTER CLAIM RENEW GOODBYE checks.report backup.taken
+    HELLO REGISTER CLAIM RENEW GOODBYE checks.report backup.taken
     rules.share-at-callee rules.take-at-callee rules.share-at-caller rules.take-at-caller
     transactions.begin transactions.decide transactions.join transactions.report transactions.take
     transactions.finish renewInstance renewLeases reportCheck pollServices
