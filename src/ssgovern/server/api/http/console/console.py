@@ -8,6 +8,7 @@ header that other origins cannot send.
 
 from __future__ import annotations
 
+import asyncio
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
@@ -152,6 +153,7 @@ class Console:
         self._queries = QueryCache(backend.cluster_client)
         self._wall_ms = wall_ms
         self._renderers = renderers()
+        self._compiling = asyncio.Lock()
         self._assets = self._renderers["en"].assets
         self._summary = ClusterSummary(backend)
         self.streams = Streams(
@@ -229,7 +231,7 @@ class Console:
         )
         is_live = raw_path.startswith("/live/")
         if not raw_path.startswith(_OPEN):
-            await compile_templates(self._site.worker_queue)
+            await compile_templates(self._site.worker_queue, self._compiling)
         try:
             if self._gate is not None and not raw_path.startswith(_OPEN):
                 call = call._replace(who=self._gate.who(headers))
@@ -243,6 +245,7 @@ class Console:
                 # Only translate the message here. `HttpApp` sends the error and writes the audit
                 # entry.
                 raise RefusedError(error, detail=renderer.fault(error)) from error
+            await compile_templates(self._site.worker_queue, self._compiling)
             response = self._failed(call, error)
         if call.query.get("lang") in LANGUAGES and not is_live:
             _remember(response, LANGUAGE_COOKIE, call.query["lang"])

@@ -5,6 +5,7 @@ Invariant: templates autoescape every value, so user-supplied names and metadata
 
 from __future__ import annotations
 
+import asyncio
 import json
 import logging
 import re
@@ -15,7 +16,14 @@ from datetime import UTC, datetime
 from functools import cache
 from urllib.parse import quote
 
-from jinja2 import BytecodeCache, ChoiceLoader, Environment, PackageLoader, StrictUndefined
+from jinja2 import (
+    BytecodeCache,
+    ChoiceLoader,
+    Environment,
+    PackageLoader,
+    StrictUndefined,
+    Template,
+)
 from jinja2.bccache import Bucket
 from markupsafe import Markup
 
@@ -50,6 +58,8 @@ class _Compiled(BytecodeCache):
 
     def __init__(self) -> None:
         self.by_key: dict[str, bytes] = {}
+        self.names: set[str] = set()
+        """The templates that `compile_templates` has finished."""
         self.is_complete = False
 
     def load_bytecode(self, bucket: Bucket) -> None:
@@ -80,6 +90,7 @@ _JINJA_TAG = r"{{.*?}}|{%.*?%}|{#.*?#}"
 _START_TAG = re.compile(rf"<[a-z](?>{_JINJA_TAG}|[^>])*>", re.DOTALL)
 _LINE_BREAK = re.compile(rf"(?P<kept>{_JINJA_TAG}|<pre\b.*?</pre>)|\r?\n *", re.DOTALL)
 _COMPILED = _Compiled()
+_THREAD_PAUSE_S = 0.02
 _MACRO = re.compile(r"{%[-+]?\s*macro\s+(\w+)")
 
 
@@ -90,24 +101,35 @@ def renderers() -> dict[Language, Renderer]:
     return {each: Renderer(each, assets) for each in LANGUAGES}
 
 
-async def compile_templates(worker_queue: WorkerQueue) -> None:
-    """Compile the templates in the worker process, if they are not compiled yet.
+async def compile_templates(worker_queue: WorkerQueue, lock: asyncio.Lock) -> None:
+    """Compile the templates outside the event loop, if they are not compiled yet.
 
-    Compiling takes most of a second. In this process it would delay startup or stall the loop.
-    If the worker fails, this process compiles each template at its first use.
+    Compiling takes most of a second, and much longer on a busy machine. So each template is one
+    call to the worker process, which stays far below the worker's CPU limit. If the worker fails,
+    a thread compiles the rest. `lock` makes concurrent requests share the work.
     """
     if _COMPILED.is_complete:
         return
-    try:
-        _COMPILED.by_key |= await worker_queue.do("templates", _bytecode)
-    except (SsGovernError, OSError) as error:
-        log.warning("the worker process could not compile the console's templates: %s", error)
-    _COMPILED.is_complete = True
+    async with lock:
+        has_worker = True
+        for name in [e for e in renderers()["en"].templates if e not in _COMPILED.names]:
+            if has_worker:
+                try:
+                    _COMPILED.by_key |= await worker_queue.do("templates", _bytecode, name)
+                except (SsGovernError, OSError) as error:
+                    log.warning("the worker process could not compile the templates: %s", error)
+                    has_worker = False
+            if not has_worker:
+                await asyncio.to_thread(_bytecode, name)  # noqa: TID251 (never simulated)
+                # The thread competes with the loop for the interpreter, so let the loop catch up.
+                await asyncio.sleep(_THREAD_PAUSE_S)
+            _COMPILED.names.add(name)
+        _COMPILED.is_complete = True
 
 
-def _bytecode() -> dict[str, bytes]:
-    renderers()["en"].compile()
-    return _COMPILED.by_key
+def _bytecode(name: str) -> dict[str, bytes]:
+    key = _COMPILED.get_cache_key(name, renderers()["en"].template(name).filename)
+    return {key: _COMPILED.by_key[key]}
 
 
 def wrapped(id_: str, content: str) -> Markup:
@@ -171,15 +193,15 @@ class Renderer:
             if each.template_globals:
                 self._environment.globals |= as_component(each.template_globals)()(self)
         self._files_of: dict[str, list[str]] = {}
-        for name in self._environment.list_templates(["html"]):
+        self.templates = self._environment.list_templates(["html"])
+        for name in self.templates:
             if name.endswith("pieces.html"):
                 for macro in _MACRO.findall(loader.get_source(self._environment, name)[0]):
                     self._files_of.setdefault(macro, []).append(name)
 
-    def compile(self) -> None:
-        """Compile every template now instead of at its first use."""
-        for name in self._environment.list_templates(["html"]):
-            self._environment.get_template(name)
+    def template(self, name: str) -> Template:
+        """Return a template. This compiles it, unless `compile_templates` has been awaited."""
+        return self._environment.get_template(name)
 
     def say(self, key: str, **values: object) -> str:
         """Return a text in this language."""
