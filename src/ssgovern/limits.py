@@ -585,6 +585,8 @@ CONSOLE_ANSWERS_MAX = 64
 """Responses from other nodes that the console caches. Each is valid for one second."""
 CONSOLE_DRAIN_MS = 20_000
 """How long the console waits for subscribers to apply the change when it drains an instance."""
+CONSOLE_DELIVERY_MS = 3_000
+"""How long it waits for them after any other change of an instance, before it warns."""
 
 # --- client -------------------------------------------------------------------------------
 CLIENT_IN_FLIGHT_MAX = 4096
@@ -632,6 +634,12 @@ EPOCH_JUMP = 1 << 16
 """How far epochs and similar counters are advanced after a restore, or after a repair that lost
 data.
 """
+RESTORE_GRACE_MS = 60_000
+"""How long after a restore the instances' owners have to register again. Subscribers keep the
+instances that they had for at most this long.
+"""
+RESTORE_LEASE_MS_MAX = 120_000
+"""A restore leaves longer leases as they are, because their owners may not renew them in time."""
 
 # --- the controller and its nodes ---------------------------------------------------------
 NODE_HEARTBEAT_MS = 500

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from ssgovern.bridges.migrate.copies import DIGEST, ServiceAddress, SideInstance
 from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.restores import RestoreMemory
 from ssgovern.bridges.migrate.sides.ours import OurSide
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.bridges.sites import copies, status
@@ -44,6 +45,7 @@ class SiteReader:
         self._target = target
         self._unchanged: dict[ServiceSummary, list[SideInstance]] = {}
         self._full_read_s = 0.0
+        self._memory = RestoreMemory()
 
     async def registry(self) -> Registry:
         """Return the client of the site's namespace."""
@@ -65,7 +67,7 @@ class SiteReader:
             if each.group != status.GROUP and selects(wanted, each.group, each.service)
         ]
         self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
-        return [each for found in self._unchanged.values() for each in found]
+        return self._memory.merge([each for found in self._unchanged.values() for each in found])
 
     async def _get(self, key: ServiceKey) -> list[SideInstance]:
         # The SDK's `get` drops the documents of other protocols.

@@ -112,6 +112,8 @@ class ServiceReads:
             # The sum grows whenever one of the revisions does, although their shards differ.
             # Empty spellings are left out if possible, because nodes disagree on their revisions.
             counted = [each for each in copies if not each.is_empty] or copies
+            for each in counted:
+                context.service_cache.check_claimed(each)
             index = index_of(sum(each.revision for each in counted))
             kind: object = variant, query.index
             version: object = variant

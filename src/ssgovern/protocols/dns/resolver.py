@@ -120,6 +120,9 @@ class Resolver:
         records = self._records(group, service, selector, query.type, name.domain)
         answers, additional = ([], ()) if records is None else records.rotated(self._draw())
         if not answers:
+            cache = self._context.service_cache
+            if any(cache.withholds(group.followed.copy_of(key)) for key in keys):
+                return self.failure(query, Rcode.SERVFAIL, over_tcp=over_tcp)
             return self._negative(query, name.domain, exists=True, over_tcp=over_tcp)
         self._context.count("noerror")
         return messages.response(

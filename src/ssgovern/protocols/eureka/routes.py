@@ -23,6 +23,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
+from ssgovern.model.restores import is_unclaimed
 from ssgovern.protocols.eureka import document
 from ssgovern.protocols.eureka.applications import (
     Format,
@@ -47,9 +48,11 @@ from ssgovern.server.api.foreign.http import (
     parse_json,
 )
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.server.api.foreign.topic_cache import restoring_error
 from ssgovern.server.service.access import denied_under
 from ssgovern.server.service.guards import Actor
 from ssgovern.server.service.node_guards import UPDATE, check_removal
+from ssgovern.wire.codec import instance_from_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
 
 _BASES = ("/eureka", "/eureka/v2", "/eureka/ns/{namespace}", "/eureka/ns/{namespace}/v2")
@@ -287,8 +290,19 @@ class EurekaRoutes:
             reach = None
         return await self._views.current(call.namespace), reach
 
-    async def _full(self, call: _Call) -> Response:
+    async def _whole(self, call: _Call) -> tuple[NamespaceView, Reach | None]:
+        """Like `_readable`, for a response that replaces the client's list.
+
+        After a restore, a client must keep its list. The deltas still bring it every change.
+        """
         view, reach = await self._readable(call)
+        cache = self._context.service_cache
+        if cache.has_unclaimed() or any(map(cache.withholds, view.followed.copies())):
+            raise restoring_error()
+        return view, reach
+
+    async def _full(self, call: _Call) -> Response:
+        view, reach = await self._whole(call)
         return _listing(call, view, reach, "full", _FULL_VERSION, view.applications.all)
 
     async def _delta(self, call: _Call) -> Response:
@@ -301,12 +315,12 @@ class EurekaRoutes:
         request, listed = call.request, view.applications
         client = request.address, *map(request.headers.get, ("user-agent", "authorization"))
         if view.pollers.may_have_missed(client, now_ms):
-            select = partial(listed.complete_delta, now_ms)
+            select = partial(_complete_delta, view, now_ms)
             return _listing(call, view, reach, "complete delta", version, select)
         return _listing(call, view, reach, "delta", version, partial(listed.recent, now_ms))
 
     async def _by_vip(self, field: str, call: _Call) -> Response:
-        view, reach = await self._readable(call)
+        view, reach = await self._whole(call)
         vip = call.request.path["vip"]
         having = (each for each in view.applications.all() if each.has_vip(field, vip))
         found = view.within(reach, having)
@@ -331,6 +345,17 @@ class EurekaRoutes:
         if not found:
             raise NotFoundError("no such instance")
         return Response(200, render_instance(found[0], call.form), call.form.value)
+
+
+def _complete_delta(view: NamespaceView, now_ms: int) -> list[ListedInstance]:
+    """Leave out unclaimed instances, which the client would mark as down in its own list."""
+    return [
+        each
+        for each in view.applications.complete_delta(now_ms)
+        if each.action == document.DELETED
+        or each.instance.out_of_service
+        or not (each.instance.unhealthy and is_unclaimed(instance_from_wire(each.instance)))
+    ]
 
 
 def _is_poll(request: Request) -> bool:

@@ -166,6 +166,7 @@ class Naming:
         """Return the current ServiceInfo of a selection."""
         threshold = await self.threshold(caller, selection.service.key)
         copy = await self.copy_of(caller, selection.service.key)
+        self._context.service_cache.check_claimed(copy)
         return selection.service_info(
             copy, self.dubbo, self._context.service_cache.clock.now(), threshold, is_http=is_http
         )

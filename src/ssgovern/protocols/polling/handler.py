@@ -47,7 +47,7 @@ async def follow(context: ApiContext, request: ApiRequest) -> Answer:
     def create() -> StandIn:
         name = program.name.encode()[: limits.CLIENT_NAME_BYTES_MAX].decode(errors="ignore")
         registry = context.backend.cluster_client.separate(key.namespace, name)
-        return StandIn(registry, key.group, program)
+        return StandIn(registry, key.group, program, context.backend.registry.has_unclaimed)
 
     earlier = service.stand_ins.get(key)
     # A subscription carries its features, so new features need a new stand-in.

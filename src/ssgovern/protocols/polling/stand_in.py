@@ -21,6 +21,7 @@ from ssgovern.gateway.agent.source import (
     SourceForm,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.model.restores import awaits_owners
 from ssgovern.protocols.polling import bodies
 from ssgovern.protocols.polling.rendering import service_body
 from ssgovern.runtime.tasks import TaskGroup
@@ -44,10 +45,16 @@ class _Followed:
         self._rendered: tuple[ServiceState, bodies.FollowedService] | None = None
         self._is_confirmed = False
 
-    def step(self, asked: bodies.FollowedAsk) -> bodies.FollowedService | None:
+    def step(
+        self, asked: bodies.FollowedAsk, has_unclaimed: Callable[[], bool]
+    ) -> bodies.FollowedService | None:
         """Return the service if the program lacks its newest state; else acknowledge that state."""
         state, last = self._source.state(), self._rendered
         if state is None:
+            return None
+        is_returning = last is None and asked.applied and not self._own
+        if is_returning and (awaits_owners(state.listed) if state.listed else has_unclaimed()):
+            # After a restore, the program's own list is better than the cluster's.
             return None
         if last is None or state.rules is not last[0].rules or state.listed is not last[0].listed:
             body = service_body(asked.service, state.rules, state.listed, own=self._own)
@@ -64,7 +71,15 @@ class _Followed:
 class StandIn:
     """Follows what the program's latest poll has asked for."""
 
-    def __init__(self, registry: Registry, group: str, program: bodies.FollowAsk) -> None:
+    def __init__(
+        self,
+        registry: Registry,
+        group: str,
+        program: bodies.FollowAsk,
+        has_unclaimed: Callable[[], bool],
+    ) -> None:
+        """`has_unclaimed` tells whether any instances await their owners after a restore."""
+        self._has_unclaimed = has_unclaimed
         host, labels = program.host or program.id, program.labels
         own = next((each.service for each in program.services if each.own), "")
         self._context = AgentContext(
@@ -159,5 +174,5 @@ class StandIn:
             body
             for each in asked
             if (followed := self._followed.get((each.service, each.own)))
-            and (body := followed.step(each))
+            and (body := followed.step(each, self._has_unclaimed))
         ]

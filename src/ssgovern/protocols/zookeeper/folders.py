@@ -14,7 +14,7 @@ from typing import NamedTuple
 from ssgovern.model import ServiceKey
 from ssgovern.protocols.zookeeper import wire
 from ssgovern.protocols.zookeeper.documents import write_node
-from ssgovern.protocols.zookeeper.paths import InstancePath, Layout
+from ssgovern.protocols.zookeeper.paths import CONSUMERS, InstancePath, Layout
 from ssgovern.protocols.zookeeper.watches import WatchTable
 from ssgovern.protocols.zookeeper.wire import WatchEvent, Znode
 from ssgovern.server.api.foreign.callers import Caller
@@ -122,6 +122,14 @@ class InstanceFolders:
             self._context.check_read(caller, self._layout.key(place.subject))
         elif (keys := self._services.get(place.folder)) and not self._readable(caller, keys):
             self._context.check_read(caller, next(iter(keys)))
+
+    def is_withheld(self, place: InstancePath) -> bool:
+        """Whether a folder's instances are still registering again after a restore."""
+        assert self._topic is not None, "callers await `ready` first"
+        cache, keys = self._context.service_cache, self._services.get(place.folder)
+        if keys is None:
+            return place.category != CONSUMERS and cache.has_unclaimed()
+        return any(cache.withholds(self._topic.copy_of(key)) for key in keys)
 
     def listed(self, place: InstancePath) -> ListedInstance | None:
         """Return the instance at a path, whatever the caller's rights."""

@@ -46,6 +46,7 @@ _WATCHER_TYPES = {
 }
 _ANY_WATCHER = 3
 _SERVED = frozenset(Op)
+_RESTORE_POLL_S = 0.1
 
 
 class Tree(NamedTuple):
@@ -77,6 +78,8 @@ class TreeRequests:
         self._leave = leave
         self._tree_groups: set[str] = set()
         """The groups of items that the client has listed, or on which it has a lasting watch."""
+        self._patience_s = session.timeout_ms / 3000.0
+        """How much longer reads may wait after a restore. A client leaves after twice that time."""
         self.path = ""
         """The path of the last request, for the log."""
 
@@ -158,6 +161,8 @@ class TreeRequests:
                     self._follow_as_tree(place.key.group)
             case InstancePath():
                 await self._folders.ready()
+                if lists:
+                    await self._wait_for_owners(caller, place)
                 found = self._folders.read(caller, place)
             case FixedFolder():
                 names = set(place.children)
@@ -171,6 +176,14 @@ class TreeRequests:
             kind = WatchKind.CHILDREN if lists else WatchKind.DATA
             (watch_item or Watcher.add)(self._watcher, kind, path)
         return found
+
+    async def _wait_for_owners(self, caller: Caller, place: InstancePath) -> None:
+        """Delay a list after a restore. An error instead would cost the client its watch."""
+        self._folders.check_read(caller, place)
+        while self._patience_s > 0 and self._folders.is_withheld(place):
+            self._patience_s -= _RESTORE_POLL_S
+            await asyncio.sleep(_RESTORE_POLL_S)
+            await self._folders.ready()
 
     # --- watches ---------------------------------------------------------------------------
 

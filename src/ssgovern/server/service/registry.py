@@ -38,6 +38,7 @@ from ssgovern.model import (
     ShardId,
     shard_of,
 )
+from ssgovern.model.restores import RESTORE_LEASE
 from ssgovern.server.components import make_part
 from ssgovern.server.service import sizes, validation
 from ssgovern.server.service.companions import companions_of
@@ -245,6 +246,10 @@ class RegistryService:
         if registration.HasField("condition"):
             by_client = session is not None and not lease_ms
             condition = validation.condition(registration, by_client=by_client)
+            service = self.state_of(key).services.get(key)
+            if condition.none and service and service.is_owner(RESTORE_LEASE, instance.id):
+                # The instance only holds the place of its returning owner.
+                condition = None
         return validation.registered(
             key,
             instance,
@@ -783,6 +788,10 @@ class RegistryService:
     def state_of(self, key: ServiceKey) -> ShardState:
         """Return the state of the shard that holds a service."""
         return self._states[shard_of(*key)]
+
+    def has_unclaimed(self) -> bool:
+        """Whether this node's shards have instances that await their owners after a restore."""
+        return any(RESTORE_LEASE in state.owned for state in self._states)
 
     # --- committed entries -----------------------------------------------------------------
 

@@ -127,8 +127,7 @@ def test_a_subscription_survives_a_node_address_change() -> None:
 
 
 def test_another_cluster_at_the_same_address_starts_from_a_snapshot() -> None:
-    """With a new cluster, the old position is discarded and the snapshot is diffed against the
-    list."""
+    """With a new cluster, the old position is discarded, and the old instances stay a while."""
     stage = Stage()
     for number in range(1, 6):
         stage.node.put(ORDERS, instance(number))
@@ -138,8 +137,9 @@ def test_another_cluster_at_the_same_address_starts_from_a_snapshot() -> None:
             stage.restart_node(lossy=True)
             stage.node.put(ORDERS, instance(9))
             change = await anext(orders)
-            assert shape(change) == (["i9"], [], ["i1", "i2", "i3", "i4", "i5"])
+            assert shape(change) == (["i9"], [], [])
             assert change.revision == 1
+            assert shape(await anext(orders)) == ([], [], ["i1", "i2", "i3", "i4", "i5"])
             request = stage.node.last(MessageType.SUBSCRIBE)
             assert isinstance(request, native_pb2.SubscribeRequest)
             assert not request.known
@@ -322,7 +322,8 @@ def test_a_prefix_is_entered_whole_and_follows_new_services() -> None:
             stage.restart_node(lossy=True)
             await until(lambda: not pay.is_current)
             await until(lambda: pay.is_current)
-            assert pay.services == ()
+            assert pay.services == ("pay-c", "pay-d", "pay-x")
+            await until(lambda: not pay.services, 61.0)
 
     stage.play(program)
 

@@ -13,7 +13,6 @@ from stopped import (
     SHARD,
     StoppedMachine,
     crash_everywhere,
-    digests,
     entries,
     instances_of,
     make_node,
@@ -29,6 +28,8 @@ from ssgovern.core.storage.backup import Backup, BackupWriter, Manifest
 from ssgovern.core.storage.format import epoch_promise
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import LogPosition, NodeId
+from ssgovern.model.restores import RESTORE_LEASE
+from ssgovern.sdk.client.following.documents import read_instances
 from ssgovern.server.node.access import store as access_store
 from ssgovern.server.node.membership import identity as identities
 from ssgovern.server.node.offline import markers
@@ -105,13 +106,16 @@ def test_a_backup_of_a_directory_changes_nothing_in_it() -> None:
 
 
 def test_a_restore_keeps_the_data_under_new_epochs() -> None:
-    """A restore keeps all instances and sessions, with a new cluster id and higher epochs."""
+    """A restore keeps all instances, as unclaimed, with a new cluster id and higher epochs."""
     machine = backed_up()
     old = run(recovered(machine))
     run(restore(machine))
     new = run(recovered(machine, NEW))
-    assert digests(new.states) == digests(old.states)
-    assert new.states[SHARD].owned.keys() == old.states[SHARD].owned.keys()
+    for before, after in zip(old.states, new.states, strict=True):
+        after.validate()
+        was, now = (list(read_instances(e.encoded for e in s.entries())) for s in (before, after))
+        assert now == [replace(e, healthy=False, lease_ms=limits.RESTORE_GRACE_MS) for e in was]
+    assert list(new.states[SHARD].owned) == [RESTORE_LEASE]
     assert new.states[SHARD].position == LogPosition(EPOCH, 4)
     identity = identities.read(machine.open_disk(NEW))
     assert identity.cluster_id != b"c" * 16

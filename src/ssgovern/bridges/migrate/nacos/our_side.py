@@ -19,6 +19,7 @@ from ssgovern.cli.doctor.visit import namespaces_of, stored_instances
 from ssgovern.errors import InvalidArgumentError, RevisionConflictError
 from ssgovern.model import ServiceKey, Status, instance_id
 from ssgovern.model.copies import origin_of
+from ssgovern.model.restores import is_unclaimed
 from ssgovern.protocols.nacos import document
 from ssgovern.protocols.nacos.names import PUBLIC
 from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant
@@ -71,7 +72,7 @@ class WholeCluster(OurSide):
             or (wanted(shown(each.key)) and not is_reserved(each.key, is_item=False))
         ]
         self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
-        return [each for found in self._unchanged.values() for each in found]
+        return self._memory.merge([each for found in self._unchanged.values() for each in found])
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy."""
@@ -142,6 +143,9 @@ def _placed(place: ServiceKey, stored: model_pb2.Instance) -> PlacedInstance:
     is_copy, lifespan = bool(origin_of(instance)), Lifespan.OTHER
     if not is_copy:
         healthy, enabled = document.is_healthy(stored), document.is_enabled(stored)
+        if not (healthy or is_unclaimed(instance)):
+            # With a lease and without its checks, it would look as if it came from a backup.
+            instance = replace(instance, lease_ms=0)
         instance = replace(instance, status=Status.UP, healthy=healthy, enabled=enabled, checks=())
     if is_copy or stored.foreign.protocol == document.PROTOCOL:
         if not document.is_ephemeral(stored):

@@ -16,6 +16,7 @@ from dataclasses import replace
 
 from ssgovern.bridges.migrate.copies import DIGEST, SideInstance
 from ssgovern.bridges.migrate.mirror import TargetTraits
+from ssgovern.bridges.migrate.restores import RestoreMemory
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -64,6 +65,7 @@ class OurSide:
         """
         self._services: set[str] | None = None
         """The wanted services of the last successful read; None before the first."""
+        self._memory = RestoreMemory()
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return the instances of the wanted services. Only changed services are read again."""
@@ -87,7 +89,7 @@ class OurSide:
         await for_each(vanished, lambda name: registry.get(name, group=self._group))
         self._services = names
         self._unchanged = dict(zip(services, await for_each(services, read_one), strict=True))
-        return [each for found in self._unchanged.values() for each in found]
+        return self._memory.merge([each for found in self._unchanged.values() for each in found])
 
     async def _require_readable(self, pattern: str) -> None:
         registry = await self._cluster_client.registry(self._namespace)

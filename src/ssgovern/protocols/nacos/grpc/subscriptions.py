@@ -30,7 +30,7 @@ from ssgovern.protocols.nacos.shared import NacosParts
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX
 from ssgovern.server.api.foreign.http import json_bytes
-from ssgovern.server.api.foreign.topic_cache import CachedServices
+from ssgovern.server.api.foreign.topic_cache import CachedServices, restoring_error
 from ssgovern.wire.pb import applied_pb2
 
 _logger = logging.getLogger("ssgovern.nacos")
@@ -98,6 +98,8 @@ class NacosSubscriptions:
         self._items: dict[NacosSession, dict[SpelledKey, _Listened]] = {}
         self._due: dict[ServiceSelection, None] = {}
         self._has_due = asyncio.Event()
+        self._withheld: dict[ServiceSelection, None] = {}
+        """The selections whose push waits for the instances' owners after a restore."""
         self._answered: deque[_Answered] = deque()
         """The responses of the last `NACOS_APPLY_MS`, oldest first."""
         self._sent_away: dict[tuple[str, str], float] = {}
@@ -134,6 +136,7 @@ class NacosSubscriptions:
         if (
             followed is None
             or has_unhealthy(followed.copy_of(key))
+            or self._context.service_cache.withholds(followed.copy_of(key))
             or key.service.startswith(PROVIDERS_PREFIX)
         ):
             return None
@@ -171,6 +174,10 @@ class NacosSubscriptions:
         uses_response = session.applies_responses and is_prompt
         has_list = is_current and (uses_response or session in selected.sessions)
         selected.sessions[session] = None
+        if self._context.service_cache.withholds(copy):
+            # The subscription stays, because the Go client does not repeat a failed one.
+            selected.newcomers[session] = self._withheld[selection] = None
+            raise restoring_error()
         if has_list:
             return member
         if is_current and session.is_java:
@@ -187,6 +194,8 @@ class NacosSubscriptions:
         Clients apply responses and pushes in different threads, and the Java client keeps the list
         that comes last. Without this push, an older response would stay until the next change.
         """
+        while self._withheld:
+            self._make_due(self._withheld.popitem()[0])
         before_s = now_s - limits.NACOS_APPLY_MS / 1000.0
         while self._answered and self._answered[0].sent_s <= before_s:
             _, session, selection, hosts = self._answered.popleft()
@@ -258,6 +267,9 @@ class NacosSubscriptions:
         """Push a list to the subscribers that lack it; return their number."""
         service = selection.service
         copy = selected.followed.copy_of(service.key)
+        if self._context.service_cache.withholds(copy):
+            self._withheld[selection] = None
+            return 0
         threshold = service_settings.threshold_in(selected.settings, service.key)
         hosts = selection.hosts(copy, self._naming.dubbo, threshold)
         receivers = list(selected.newcomers if hosts == selected.pushed else selected.sessions)

@@ -147,6 +147,7 @@ async def instances(call: NacosCall) -> Response:
     if call.version == 3:
         threshold = await naming.threshold(call.caller, selection.service.key)
         copy = await naming.copy_of(call.caller, selection.service.key)
+        call.parts.context.service_cache.check_claimed(copy)
         return call.encoded(selection.hosts(copy, naming.dubbo, threshold)[0])
     return call.encoded(await naming.service_info(call.caller, selection, is_http=True))
 

@@ -26,7 +26,7 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
-from ssgovern.model import Instance, LogPosition, Pattern, ServiceKey
+from ssgovern.model import ORIGIN, Instance, LogPosition, Pattern, ServiceKey
 from ssgovern.model.topics import home_of, is_service
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.sdk.client.following.documents import ReceivedDocument, write_document
@@ -371,7 +371,9 @@ class Cache:
 
     def _copy_of(self, view: TopicView[Any], cluster_id: bytes) -> CachedList:
         now_ms = self._runtime.wall_ms()
-        return CachedList(view.key, cluster_id, view.position, view.documents, now_ms)
+        # No node would remove the kept instances from a list that resumes at its position.
+        position = ORIGIN if view.keeps_old else view.position
+        return CachedList(view.key, cluster_id, position, view.documents, now_ms)
 
     def _warn_once(self, message: str, *args: object) -> None:
         if not self._failing:

@@ -25,6 +25,7 @@ from enum import Enum
 from typing import Generic, NamedTuple
 
 from ssgovern.model import ORIGIN, Instance, LogPosition, ServiceKey
+from ssgovern.model.restores import KeptInstances, is_unclaimed
 from ssgovern.model.topics import UNVERSIONED, Usage, is_service
 from ssgovern.sdk.client.following.documents import ReceivedDocument, read_documents, read_instances
 from ssgovern.sdk.client.values import Change, D, TopicDocument
@@ -56,6 +57,7 @@ class TopicView(ABC, Generic[D]):
         "_gap",
         "_ordered",
         "companions",
+        "keeps_old",
         "key",
         "loaded",
         "position",
@@ -68,6 +70,8 @@ class TopicView(ABC, Generic[D]):
         """The list's position in its shard's log, or ORIGIN if it is not known which log that is.
         """
         self.loaded = False
+        self.keeps_old = False
+        """Whether the list also has documents from before a restore, until `drop_old`."""
         self.users: tuple[Callable[[str], Usage | None], ...] = ()
         """One callback for each reader that can reject a version of the topic.
 
@@ -154,13 +158,16 @@ class TopicView(ABC, Generic[D]):
             # gap again.
             self._gap = False
             return None
+        self._gap = False
+        return self._replace(position, documents)
+
+    def _replace(self, position: LogPosition, documents: Iterable[D]) -> Change[D] | None:
         fresh = {document.id: document for document in documents}
         old = self._by_id
         added = [new for new in fresh.values() if new.id not in old]
         changed = [new for new in fresh.values() if new.id in old and old[new.id] != new]
         removed = [gone for gone in old.values() if gone.id not in fresh]
         self._by_id = fresh
-        self._gap = False
         return self._moved(position, added, changed, removed)
 
     def on_delta(
@@ -239,6 +246,10 @@ class TopicView(ABC, Generic[D]):
         self.companions = None
         self._gap = False
 
+    def drop_old(self) -> Change[D] | None:
+        """Remove the documents from before a restore, and return the difference."""
+        return None
+
     def _moved(
         self,
         position: LogPosition,
@@ -255,13 +266,74 @@ class TopicView(ABC, Generic[D]):
 
 
 class ServiceView(TopicView[Instance]):
-    """The instances of a service."""
+    """The instances of a service.
 
-    __slots__ = ()
+    After a change of cluster, it keeps the old instances whose owners may still register there.
+    """
+
+    __slots__ = ("_kept", "_listed", "_was_received")
+
+    def __init__(self, key: ServiceKey) -> None:
+        super().__init__(key)
+        self._kept: KeptInstances | None = None
+        self._listed: dict[str, Instance] = {}
+        """The cluster's own list, while instances are kept."""
+        self._was_received = False
+        """Whether a node has sent or confirmed the list. One from the disk may be days old."""
 
     def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[Instance]:
         """Decode the instances in a push."""
         return read_instances(encoded)
+
+    def on_snapshot(
+        self, position: LogPosition, documents: Iterable[Instance]
+    ) -> Change[Instance] | None:
+        """Replace the list, apart from kept instances, and return the difference."""
+        if self.loaded and self.position == ORIGIN:
+            documents = list(documents)
+            if self._was_received or any(map(is_unclaimed, documents)):
+                self._kept = KeptInstances(self._by_id.values())
+        self._was_received = True
+        if self._kept is None or position < self.position:
+            return super().on_snapshot(position, documents)
+        self._listed, self._gap = {each.id: each for each in documents}, False
+        return self._merge(position)
+
+    def on_delta(
+        self,
+        since: int,
+        position: LogPosition,
+        upserted: Iterable[Instance],
+        removed_ids: Iterable[str],
+    ) -> Change[Instance] | Gap | None:
+        """Apply a delta; return the difference, or GAP if an earlier change is missing."""
+        self._was_received = True
+        if self._kept is None:
+            return super().on_delta(since, position, upserted, removed_ids)
+        shown, self._by_id = self._by_id, self._listed
+        outcome = super().on_delta(since, position, upserted, removed_ids)
+        self._by_id = shown
+        return self._merge(position) if isinstance(outcome, Change) else outcome
+
+    def on_current(self, position: LogPosition) -> Gap | None:
+        """Note that the list is still the same at `position`."""
+        self._was_received = True
+        return super().on_current(position)
+
+    def drop_old(self) -> Change[Instance] | None:
+        """Remove the kept instances, and return the difference."""
+        if self._kept is None:
+            return None
+        self._kept = KeptInstances(())
+        return self._merge(self.position)
+
+    def _merge(self, position: LogPosition) -> Change[Instance] | None:
+        assert self._kept is not None, "callers check that instances are kept"
+        change = self._replace(position, self._kept.merge(self._listed.values()))
+        self.keeps_old = bool(self._kept)
+        if not self.keeps_old:
+            self._kept, self._listed = None, {}
+        return change
 
 
 class DocumentView(TopicView[ReceivedDocument]):

@@ -20,6 +20,7 @@ import logging
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from typing import Any, Protocol
 
+from ssgovern import limits
 from ssgovern.errors import ClosedError, ErrorCode, SsGovernError
 from ssgovern.model import (
     ORIGIN,
@@ -128,6 +129,8 @@ class Watches:
         """Empty services, with the time each became empty; oldest first."""
         self._acknowledged = Acknowledged()
         self._rebalancing: asyncio.TimerHandle | None = None
+        self._keeping_old: dict[ServiceKey, asyncio.TimerHandle] = {}
+        """For each view that keeps instances from before a restore, the timer that drops them."""
         self._cluster_id = b""
         self._closed: SsGovernError | None = None
 
@@ -253,6 +256,8 @@ class Watches:
         self._closed = error
         if self._rebalancing is not None:
             self._rebalancing.cancel()
+        for timer in self._keeping_old.values():
+            timer.cancel()
         now_ms = self._runtime.wall_ms()
         for watch in self._watches.values():
             watch.became_stale(now_ms)
@@ -665,11 +670,24 @@ class Watches:
         ):
             entry.kept = True
             self.cache.mark(view, self._cluster_id)
+        if view.keeps_old and view.key not in self._keeping_old:
+            self._keeping_old[view.key] = asyncio.get_running_loop().call_later(
+                limits.RESTORE_GRACE_MS / 1000.0, self._drop_old, view.key
+            )
         if not view.is_empty:
             self._empty.pop(view.key, None)
         elif view.key not in self._empty:
             # Each new feed confirms the empty views, which must not postpone their eviction.
             self._on_empty(view.key)
+
+    def _drop_old(self, key: ServiceKey) -> None:
+        del self._keeping_old[key]
+        entry = self._entries.get(key)
+        if entry is not None and (change := entry.view.drop_old()) is not None:
+            for reader in [reader for watch in entry.watches for reader in watch.readers]:
+                reader.on_change(change)
+            if self.cache is not None:
+                self.cache.mark(entry.view, self._cluster_id)
 
     def _on_empty(self, key: ServiceKey) -> None:
         """Record that a service is empty, and evict services that have long been empty."""

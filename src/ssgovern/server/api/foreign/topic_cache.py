@@ -24,8 +24,9 @@ from google.protobuf.message import Message
 from ssgovern import limits
 from ssgovern.errors import OverloadedError, UnavailableError
 from ssgovern.model import LogPosition, Pattern, ServiceKey, check_name, valid_key
+from ssgovern.model.restores import awaits_owners
 from ssgovern.model.topics import topic_of
-from ssgovern.sdk.client.following.documents import ReceivedDocument
+from ssgovern.sdk.client.following.documents import ReceivedDocument, read_instances
 from ssgovern.sdk.client.following.view import DocumentView
 from ssgovern.sdk.client.following.watch import Target
 from ssgovern.sdk.client.following.watches import Watches
@@ -36,6 +37,9 @@ from ssgovern.server.api.http.backend import Backend
 from ssgovern.wire.pb import configuration_pb2, model_pb2
 
 _logger = logging.getLogger("ssgovern.node")
+
+_UNHEALTHY = model_pb2.Instance(unhealthy=True).SerializeToString()
+"""An encoded instance without these bytes is healthy, and needs no decoding."""
 
 M = TypeVar("M", bound=Message)
 
@@ -49,7 +53,7 @@ class TopicCopy(DocumentView, Generic[M]):
     The documents are kept encoded, including the fields that only a foreign protocol knows.
     """
 
-    __slots__ = ("_pushed_revision", "rendered", "revision")
+    __slots__ = ("_pushed_revision", "is_settled", "rendered", "revision")
 
     message: type[M]
     capability: ClassVar[str]
@@ -67,6 +71,8 @@ class TopicCopy(DocumentView, Generic[M]):
         """
         self.rendered: dict[object, Any] = {}
         """A cache of encoded responses, cleared on every change. Callers must limit its size."""
+        self.is_settled = False
+        """Whether the list has been fit for clients once; see `TopicCache.withholds`."""
         self._pushed_revision = 0
 
     @classmethod
@@ -435,6 +441,34 @@ class TopicCache(Generic[M]):
         if topic.writes_shown != self._writes_noted[0]:
             await self._await_writes(topic)
 
+    # --- after a restore -------------------------------------------------------------------
+
+    def has_unclaimed(self) -> bool:
+        """Whether this node knows of instances that await their owners after a restore."""
+        return self._node is not None and self._node.registry.has_unclaimed()
+
+    def withholds(self, service: TopicCopy[model_pb2.Instance]) -> bool:
+        """Whether a client must keep the list that it has, because the owners are not back yet.
+
+        Other products' clients keep a list only while they get no other, as during the outage.
+        """
+        if service.is_settled:
+            return False
+        if service.is_empty:
+            # The service may be newer than the backup.
+            return self.has_unclaimed()
+        if awaits_owners not in service.rendered:
+            encoded = [each.encoded for each in service.documents]
+            may_wait = any(_UNHEALTHY in each for each in encoded)
+            service.is_settled = not (may_wait and awaits_owners(list(read_instances(encoded))))
+            service.rendered[awaits_owners] = True
+        return not service.is_settled
+
+    def check_claimed(self, service: TopicCopy[model_pb2.Instance]) -> None:
+        """Raise UnavailableError if a service's list is withheld."""
+        if self.withholds(service):
+            raise restoring_error()
+
     # --- reading one's own writes ----------------------------------------------------------
 
     def note_write(self, key: ServiceKey, revision: int) -> None:
@@ -539,6 +573,14 @@ class TopicCache(Generic[M]):
             for each in list(self._topics.values()):
                 if each.used_s < before_s and not each.is_in_use:
                     self._drop(each)
+
+
+def restoring_error() -> UnavailableError:
+    """Return the error for a list that is withheld after a restore."""
+    return UnavailableError(
+        "the cluster was just restored from a backup, and instances are still registering again:"
+        f" keep your list, and retry within {limits.RESTORE_GRACE_MS // 1000} s"
+    )
 
 
 def _is_unused(topic: CachedTopic[Any]) -> bool:

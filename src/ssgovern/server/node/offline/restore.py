@@ -8,9 +8,9 @@ that clients got from it must not be mistaken for current ones:
   a cluster ever uses. So no epoch is reused, even by two nodes restored from one backup. The start
   of the epoch counts as an entry, so each shard advances one revision.
 
-`restored.json` records the change. Sessions and their instances are restored, and expire as usual
-unless their clients reconnect. Users, tokens and roles go into the single node's access file, and
-from there into any cluster that it founds, as do the cluster settings.
+`restored.json` records the change. Instances that had an owner are restored as unclaimed
+(`model/restores.py`). Users, tokens and roles go into the single node's access file, and from there
+into any cluster that it founds, as do the cluster settings.
 
 Crash-safe: until `node.json` exists, `restore.json` marks the directory as unusable. An interrupted
 restore can be run again in the same directory.
@@ -26,6 +26,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.core.controller.access import AccessChange, AccessState, Role
 from ssgovern.core.controller.rows import first_epoch
+from ssgovern.core.registry.entries import StoredInstance, entry_of
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.storage.backup import Backup, ShardSaved
@@ -35,6 +36,7 @@ from ssgovern.core.storage.snapshot import write_snapshot
 from ssgovern.core.storage.wal import Wal
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
+from ssgovern.model.restores import RESTORE_LEASE
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.server.components import make_part
 from ssgovern.server.health.restores import RESTORE_MARK
@@ -45,6 +47,7 @@ from ssgovern.server.node.offline import markers
 from ssgovern.server.node.offline.backup import OnShard
 from ssgovern.server.node.offline.backup_access import access_in
 from ssgovern.wire.codec import MALFORMED
+from ssgovern.wire.pb import model_pb2
 
 
 class Restored(NamedTuple):
@@ -93,6 +96,7 @@ async def restore_backup(
         state = state_of(saved, chunks)
         for name, part in state.parts.items():
             held[name] += part.on_backup_restored()
+        _mark_unclaimed(state)
         began = LogPosition(epoch, saved.position.revision + 1)
         state.position = began
         # Forget the older epochs: their positions refer to the original cluster's log.
@@ -125,6 +129,27 @@ async def restore_backup(
     there = {saved.shard for saved in manifest.shards}
     missing = tuple(ShardId(shard) for shard in range(SHARDS) if shard not in there)
     return Restored(identity, epoch, instances, missing, access, dict(+held))
+
+
+def _mark_unclaimed(state: ShardState) -> None:
+    """Take instances from their owners. The state is then fit only to be written as a snapshot."""
+    for service in state.services.values():
+        for entry in list(service.instances.values()):
+            if not all(map(_registers_again, service.owners_of(entry))):
+                continue
+            instance = model_pb2.Instance.FromString(entry.encoded)
+            if instance.foreign.protocol == "consul":
+                # Its leases are the sessions of locks, which their clients cannot register again.
+                continue
+            instance.ClearField("checks")
+            instance.unhealthy, instance.failing = True, False
+            instance.lease_ms = limits.RESTORE_GRACE_MS
+            service.instances[entry.id] = entry_of(entry.key, instance, RESTORE_LEASE, b"")
+            service.owners.pop(entry.id, None)
+
+
+def _registers_again(owner: StoredInstance) -> bool:
+    return bool(owner.session_id) and owner.lease_ms <= limits.RESTORE_LEASE_MS_MAX
 
 
 def state_of(saved: ShardSaved, chunks: Iterator[bytes]) -> ShardState:

@@ -1,0 +1,61 @@
+"""What a list of instances means just after a restore from a backup. Pure.
+
+A backup's instances may have been replaced long ago, and their successors are not in it. So a
+restore marks each instance that had an owner as *unclaimed*: it is unhealthy, and belongs to a
+lease that nobody can renew. Its owner claims it by registering again, or else it expires with that
+lease. Until then, the list that a subscriber already has is better than the cluster's.
+
+Invariant: an instance that an operator has disabled is never kept in traffic.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from ssgovern.model.instance import Instance, Status
+from ssgovern.model.session import SessionId
+
+RESTORE_LEASE = SessionId(b"restored backup.")
+"""The owner of all unclaimed instances. No secret hashes to this id."""
+
+
+def is_unclaimed(instance: Instance) -> bool:
+    """Whether an instance comes from a backup, and its owner has not returned."""
+    # Only a check can make any other instance unhealthy while it has a lease.
+    return not instance.healthy and instance.lease_ms > 0 and not instance.checks
+
+
+def awaits_owners(listed: Collection[Instance]) -> bool:
+    """Whether to withhold a list from a subscriber that would replace its own list with it.
+
+    A list that takes an instance out of traffic on purpose must reach the subscriber.
+    """
+    if any(not each.enabled or each.status is Status.STOPPING for each in listed):
+        return False
+    return sum(map(is_unclaimed, listed)) > sum(each.available for each in listed)
+
+
+class KeptInstances:
+    """The instances that a subscriber had before a restore, and that the cluster may yet learn of.
+
+    The caller discards it after `limits.RESTORE_GRACE_MS`.
+    """
+
+    def __init__(self, before: Iterable[Instance]) -> None:
+        self._kept = {each.id: each for each in before if each.available}
+        self._available_before = len(self._kept)
+        self._unclaimed: set[str] = set()
+
+    def __bool__(self) -> bool:
+        return bool(self._kept)
+
+    def merge(self, listed: Collection[Instance]) -> list[Instance]:
+        """Return the cluster's newest list, with the kept instances that it still lacks."""
+        unclaimed = {each.id for each in listed if is_unclaimed(each) and each.enabled}
+        settled = ({each.id for each in listed} | self._unclaimed) - unclaimed
+        self._unclaimed = unclaimed
+        self._kept = {name: each for name, each in self._kept.items() if name not in settled}
+        if sum(each.available for each in listed) >= self._available_before:
+            # The service is as large as before, so the missing instances have been replaced.
+            self._kept = {}
+        return [*(each for each in listed if each.id not in self._kept), *self._kept.values()]

@@ -1,0 +1,240 @@
+"""After a restore, subscribers return before providers that were redeployed since the backup."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from contextlib import AsyncExitStack, ExitStack
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import dns.message
+import dns.query
+import dns.rcode
+import pytest
+from kazoo.client import KazooClient
+from support.callees import HttpCallee
+from support.nacos_clients import connected, nacos_port, run_clients
+from support.ports import free_port
+from support.processes import NodeProcess
+from support.proxies import Traffic, get, running_site
+from support.restores import RestoredNode
+from support.waiting import until, wait_until
+
+import ssgovern
+import ssgovern.blocking
+from ssgovern import limits
+from ssgovern.bridges.migrate.sides.ours import OurSide
+from ssgovern.bridges.migrate.sides.side import NameFilter
+from ssgovern.model.restores import is_unclaimed
+from ssgovern.server.api.cluster_client import ClusterClient
+
+OLD, NEW = (81, 82, 83), (91, 92, 93)
+PORTS = ("eureka", "consul", "zookeeper", "dns")
+
+
+class Shop(RestoredNode):
+    """`orders` was redeployed after the backup, and `fresh` is not in it."""
+
+    def __init__(self, node: NodeProcess) -> None:
+        self.ports = {name: free_port() for name in PORTS} | {"nacos": nacos_port()}
+        super().__init__(node, *(f"--{name}-port={port}" for name, port in self.ports.items()))
+        self.register("orders", *OLD)
+        self.back_up()
+        self.remove("orders", *OLD)
+        self.register("orders", *NEW)
+        self.register("fresh", 71)
+
+    def get(self, protocol: str, path: str) -> Any:
+        return self.request("GET", f"http://127.0.0.1:{self.ports[protocol]}{path}")
+
+
+@pytest.fixture
+def shop(tmp_path: Path) -> Iterator[Shop]:
+    node = NodeProcess(tmp_path / "node")
+    try:
+        yield Shop(node)
+    finally:
+        node.kill()
+
+
+def test_the_sdk_keeps_its_instances(shop: Shop) -> None:
+    """An instance stays until it is disabled or removed, also if the backup lacks its service."""
+
+    async def main() -> None:
+        async with (
+            ssgovern.connect(shop.node.address, timeout=60) as registry,
+            registry.subscribe("orders") as orders,
+            registry.subscribe("fresh") as fresh,
+        ):
+
+            def available() -> list[int]:
+                return [each.port for each in orders.instances if each.available]
+
+            await asyncio.to_thread(shop.restore)
+            await until(lambda: len(orders.instances) == 6 and not fresh.stale_since)
+            assert (available(), [each.port for each in fresh.instances]) == ([*NEW], [71])
+            shop.register("orders", 91)
+            shop.disable("orders", 91)
+            await until(lambda: available() == [92, 93])
+
+            shop.register("orders", 92)
+            shop.register("fresh", 71)
+            shop.remove("fresh", 71)
+            await until(lambda: not fresh.instances)
+            assert available() == [92, 93]
+
+    asyncio.run(main())
+
+
+def test_the_sdk_drops_instances_that_never_return(
+    shop: Shop, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Once the owners' time is over, the list is the cluster's."""
+    monkeypatch.setattr(limits, "RESTORE_GRACE_MS", 100)
+
+    async def main() -> None:
+        async with (
+            ssgovern.connect(shop.node.address, timeout=60) as registry,
+            registry.subscribe("orders") as orders,
+        ):
+            await asyncio.to_thread(shop.restore)
+            await until(lambda: [each.port for each in orders.instances] == [*OLD])
+
+    asyncio.run(main())
+
+
+def test_an_owner_claims_its_instance_even_if_it_expects_none(shop: Shop) -> None:
+    """In a cluster, the SDK registers again only on the condition that the id is free."""
+    shop.restore()
+    path = "/api/v1/namespaces/default/services/default/orders/instances/127.0.0.1:81"
+    body = {"host": "127.0.0.1", "port": 81}
+    statuses = [shop.request("PUT", path, body, {"if-none-match": "*"}).status_code for _ in "12"]
+    assert statuses[0] in (200, 201)
+    assert statuses[1] == 412
+    with ssgovern.blocking.connect(shop.node.address, timeout=60) as registry:
+        assert [is_unclaimed(each) for each in registry.get("orders")] == [False, True, True]
+
+
+def test_the_gateway_loses_no_request() -> None:
+    """Envoy goes on calling the running instance, and never the one in the backup."""
+    with running_site() as site, ExitStack() as stack:
+        site.node.kill()
+        node, port = RestoredNode(site.node), free_port()
+        callee = HttpCallee("new", 200)
+        stack.callback(callee.stop)
+        node.register("orders", dead := free_port())
+        site.apply(
+            "{kind: entry, service: gateway, rules: [{match: {path: /*}, forward: orders}]}",
+            options="",
+        )
+        node.back_up()
+        node.remove("orders", dead)
+        node.register("orders", callee.port)
+        gateway = site.start("gateway", "--port", port, "--concurrency", 1)
+        wait_until(lambda: get(port)[0] == 200, gateway.said)
+        with Traffic(port) as traffic:
+            node.restore()
+            gateway.says("connected again")
+            # Envoy confirms this rule only after it has the restored cluster's instances.
+            site.apply("{kind: call, service: orders, rules: [{timeout: 9s}]}")
+            traffic.goes_on()
+            node.register("orders", callee.port)
+            traffic.goes_on()
+
+
+def test_nacos_subscribers_get_no_list_until_the_providers_are_back(shop: Shop) -> None:
+    """The first push has only running instances, also if the client does not subscribe again."""
+    shop.restore()
+
+    async def main() -> None:
+        async with connected(shop.ports["nacos"]) as client:
+            for service in ("orders", "fresh"):
+                for type_ in ("SubscribeServiceRequest", "ServiceQueryRequest"):
+                    answer = await client.ask(type_, serviceName=service, subscribe=True)
+                    assert "restored from a backup" in answer["message"]
+            shop.register("orders", 91)
+            assert shop.get("nacos", "/nacos/v1/ns/instance/list?serviceName=orders").is_error
+            shop.register("orders", 92, 93)
+            hosts = (await client.pushed())["serviceInfo"]["hosts"]
+            assert [each["port"] for each in hosts if each["healthy"]] == [*NEW]
+        await until(lambda: len(asyncio.all_tasks()) == 1)
+
+    run_clients(main())
+
+
+def test_the_other_ports_withhold_a_list_until_an_operator_disables_an_instance(shop: Shop) -> None:
+    """Consul, DNS, ZooKeeper and the starter's poll answer as in an outage until then."""
+    shop.restore()
+    shop.register("orders", 91)
+
+    def poll(applied: str) -> Any:
+        body = {"id": f"program-{applied:0>8}", "name": "web"}
+        asked = body | {"services": [{"service": "orders", "applied": applied}]}
+        path = "/api/v1/namespaces/default/following/default?wait=1s"
+        return shop.request("POST", path, asked).raise_for_status().json()["services"]
+
+    zookeeper = KazooClient(f"127.0.0.1:{shop.ports['zookeeper']}", timeout=40)
+    zookeeper.start(60)
+    try:
+        children = zookeeper.get_children_async("/services/orders")
+        assert shop.get("consul", "/v1/health/service/orders?passing").is_server_error
+        wait_until(lambda: bool(poll("")))
+        assert (poll("earlier"), children.ready()) == ([], False)
+        shop.disable("orders", 81)
+        assert children.get(timeout=60) == ["127.0.0.1:91"]
+    finally:
+        zookeeper.stop()
+        zookeeper.close()
+    assert [each["port"] for each in poll("earlier")[0]["instances"] if each["healthy"]] == [91]
+    listed = shop.get("consul", "/v1/health/service/orders?passing").json()
+    assert [each["Service"]["Port"] for each in listed] == [91]
+
+
+def test_dns_fails_instead_of_answering_that_a_service_has_no_address(shop: Shop) -> None:
+    """Proxies keep their addresses after SERVFAIL, but drop them after an empty answer."""
+    shop.restore()
+
+    def rcode() -> int:
+        query = dns.message.make_query("orders.service.consul", "A")
+        return dns.query.udp(query, "127.0.0.1", port=shop.ports["dns"], timeout=30).rcode()
+
+    assert rcode() == dns.rcode.SERVFAIL
+    shop.register("orders", 91)
+    wait_until(lambda: rcode() == dns.rcode.NOERROR)
+
+
+def test_eureka_clients_get_only_deltas(shop: Shop) -> None:
+    """The deltas add returning instances and take out disabled ones, but name no other."""
+    shop.restore()
+    shop.register("orders", 91)
+    shop.disable("orders", 81)
+    assert shop.get("eureka", "/eureka/apps").is_server_error
+    delta = shop.get("eureka", "/eureka/apps/delta").json()["applications"]["application"]
+    statuses = {each["port"]["$"]: each["status"] for each in delta[0]["instance"]}
+    assert statuses == {81: "DOWN", 91: "UP"}
+
+
+def test_a_bridge_exports_what_it_exported_before(shop: Shop) -> None:
+    """Its reader keeps the running instances, until an operator disables one."""
+
+    async def main() -> None:
+        connect = partial(ssgovern.connect, shop.node.address, timeout=60)
+        async with AsyncExitStack() as stack:
+            client = ClusterClient(connect)
+            stack.push_async_callback(client.close)
+            ours = OurSide(client, "default", "default", ttl_s=30, timeout_s=60)
+
+            async def available() -> list[int]:
+                listed = await ours.read(NameFilter())
+                return sorted(each.instance.port for each in listed if each.instance.available)
+
+            assert await available() == [71, *NEW]
+            await asyncio.to_thread(shop.restore)
+            assert await available() == [71, *NEW]
+            shop.register("orders", 91)
+            shop.disable("orders", 91)
+            assert await available() == [71, 92, 93]
+
+    asyncio.run(main())
