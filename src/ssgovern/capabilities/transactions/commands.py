@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 import click
 
 from ssgovern.cli.connection import connected
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import Cell, counted, print_facts, print_json, print_table, visible
 from ssgovern.errors import NotFoundError, PermissionDeniedError, RevisionConflictError
@@ -27,6 +28,7 @@ Examples:
   ss-govern transactions locks accounts:7
   ss-govern transactions retry order-1042
   ss-govern transactions settle order-1042 --branch 2
+  ss-govern transactions unknown postgresql://shop@db/stock --since 2026-12-21T02:00:00Z
 \b
 The nodes send instructions (do, confirm, undo, check) to workers. A transaction is stuck if a
 worker reports that an instruction can never succeed, after five minutes without progress, or
@@ -156,6 +158,48 @@ async def locks(target: Target, /, text: str, limit: int) -> None:
     if rows:
         print_table(("RESOURCE", "ROW", "HOLDER", "STATE"), rows)
     _note_count(len(rows), found.total, "locked row")
+
+
+def _moment(_context: click.Context, _option: click.Parameter, text: str | None) -> float | None:
+    try:
+        return None if text is None else datetime.fromisoformat(text).timestamp()
+    except ValueError:
+        raise click.BadParameter("write a time such as 2026-12-21T02:00:00Z") from None
+
+
+@transactions.command()
+@click.argument("database", envvar="SS_GOVERN_DATABASE_URL")
+@click.option(
+    "--since", required=True, metavar="TIME", callback=_moment, help="The time of the backup."
+)
+@click.option(
+    "--until", metavar="TIME", callback=_moment, help="The time of the restore.  [default: now]"
+)
+@client_command
+async def unknown(target: Target, /, database: str, since: float, until: float | None) -> int:
+    """List the transactions that a database knows and the cluster does not, after a restore.
+
+    DATABASE is a participant's database, as postgresql://USER@HOST/NAME, mysql://USER@HOST/NAME or
+    sqlite:PATH. Only its table ssg_barrier is read. If the URL has a password, put the URL into
+    SS_GOVERN_DATABASE_URL instead. The exit code is 1 if any transaction is unknown.
+    """
+    from ssgovern.capabilities.transactions.barrier_rows import read_steps, unknown_to
+
+    steps = read_steps(database, target.namespace, since, until)
+    async with _operating(target) as operator:
+        lost = await unknown_to(operator, steps)
+    if target.json:
+        print_json({"checked": len(steps), "unknown": [e._asdict() for e in lost]})
+    else:
+        if lost:
+            rows = [
+                (e.id, str(e.branch), e.state, _time(e.at_ms) if e.at_ms else "in doubt")
+                for e in lost
+            ]
+            print_table(("ID", "BRANCH", "STATE", "AT"), rows)
+        checked, count = counted(len(steps), "transaction"), len({each.id for each in lost})
+        click.echo(f"unknown to the cluster: {count} of {checked} in {target.namespace}", err=True)
+    return EXIT_FAILED if lost else EXIT_OK
 
 
 async def _intervene(target: Target, id_: str, action: str, branch: str = "") -> None:

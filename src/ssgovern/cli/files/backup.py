@@ -7,7 +7,7 @@ import os
 import sys
 import time
 from collections.abc import Callable
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import click
@@ -60,6 +60,7 @@ _NO_TRANSACTIONS = (
     " transactions-operator has it"
 )
 _REPORT_S = 5.0
+_CLOCKS_DIFFER_S = 60
 _NOT_IN_IT = "configuration files, certificates, keys, the cluster secret, audit files, telemetry"
 
 _BACKUP_HELP = """\b
@@ -83,7 +84,8 @@ Examples:
 Creates the data directory of a single node, which you can then grow into a cluster. It
 gets a new cluster id and new epochs, so that clients treat their cached state as stale.
 Users, tokens and roles revert to the backup: repeat any revocations made since.
-Instances whose processes do not come back expire after their time to live.
+Instances are unhealthy until their processes register again, and expire after a minute.
+Meanwhile, subscribers keep the instances that they had.
 """
 
 
@@ -410,6 +412,9 @@ def restore(
             raise _no_space(data_dir, "the restore must be run again") from error
         finally:
             line.end()
+    # The workers' clocks date the barrier's rows, and may differ from this one.
+    since = datetime.fromtimestamp(found.manifest.taken_at_ms // 1000 - _CLOCKS_DIFFER_S, UTC)
+    until = datetime.now(UTC) + timedelta(seconds=_CLOCKS_DIFFER_S)
     if as_json:
         print_json(
             {
@@ -437,6 +442,10 @@ def restore(
     for name, count in restored.held.items():
         advice = f"{count} held until an operator releases them: see `ss-govern {name} --help`"
         facts[name] = Cell(advice, "warn")
+    facts["later sagas"] = (
+        "transactions that began after the backup are lost; list them for each database:"
+        f" ss-govern transactions unknown URL --since {since:%FT%TZ} --until {until:%FT%TZ}"
+    )
     if restored.access:
         facts["access"] = f"{access_text(found.manifest)}, as of the backup"
         facts["caution"] = Cell(
