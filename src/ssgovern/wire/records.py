@@ -16,7 +16,7 @@ from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.handmade import part_record, registered_record, service_field
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 
-APPLY_VERSION = 7
+APPLY_VERSION = 8
 """The newest supported apply version; see `Record.apply_version`. 7 applies entries as 6 does."""
 APPLY_VERSION_WITH_CHECKS = 2
 """The first apply version that supports health checks.
@@ -36,6 +36,8 @@ APPLY_VERSION_WITH_STEP_RESULTS = 5
 """The first apply version in which the entries of transactions may have `Entry.version` 1."""
 APPLY_VERSION_WITH_OWNERLESS_MARKS = 6
 """The first apply version in which an instance without an owner can have overrides."""
+APPLY_VERSION_WITH_LASTING_OVERRIDES = 8
+"""The first apply version in which overrides outlast the removal of an instance that may return."""
 CHECKS_TAG_BYTE = 0x9A
 """The first byte of the protobuf tag of `Instance.checks`.
 

@@ -162,5 +162,7 @@ PARTS: dict[str, Message] = {
         unmarked=log_pb2.Decision(weight=1.0),
         marks_kept_ms=60_000,
     ),
+    "decision-of-a-lease": log_pb2.Decision(instance_id="a", only_for=[bytes(16)]),
+    "deregistered-afterwards": native_pb2.DeregisterResponse(may_return=True, stays_disabled=True),
     "applied-unconfirmed": applied_pb2.AwaitAppliedResponse(unconfirmed_ports=["eureka"]),
 }

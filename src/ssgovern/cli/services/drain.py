@@ -24,6 +24,7 @@ from ssgovern.sdk.client.registry import Registry
 
 WAIT_S = 30.0
 """How long commands wait for subscribers by default."""
+STILL_CALLING = "may call the instance until their next refresh: wait that long before you stop it"
 _NAMED_MAX = 3
 
 _SUBSCRIBERS_HELP = """\b
@@ -40,9 +41,11 @@ Examples:
   ss-govern drain orders 10.0.0.7:8080 --deregister --grace 10
 INSTANCE is an id, or a HOST:PORT that only one instance has.
 The instance is disabled, and stays disabled when it registers again: `ss-govern update
-orders 10.0.0.7:8080 --enable` puts it back. Exit code 1 if a subscriber did not confirm in
-time, or if the instance registered again meanwhile; it is then not deregistered. Callers on
-the ports of other registries cannot confirm: a warning names those ports.
+orders 10.0.0.7:8080 --enable` puts it back. After --deregister the program's next start gets
+calls again, unless it registers through another registry's port. Exit code 1 if a
+subscriber rejected the change or did not confirm in time, or if the instance registered again
+meanwhile; it is then not deregistered. Callers on the ports of other registries cannot confirm:
+a warning names those ports.
 """
 
 
@@ -232,11 +235,13 @@ def report(target: Target, release: Release) -> int:
                 "drained": _delivery_document(release.drained),
                 "removed": release.removed,
                 "gone": _delivery_document(release.gone),
+                "may_return": release.may_return,
+                "stays_disabled": _stays_disabled(release),
             }
         )
         return EXIT_OK if known and (release.removed or not asked_to_remove) else EXIT_FAILED
     place = f"{release.key.service} {visible(release.instance_id)}"
-    delivery = release.gone or release.drained
+    delivery = release.drained if release.gone is None else release.gone
     assert delivery is not None, "a release drains, removes or does both"
     if asked_to_remove and not release.removed:
         click.echo(f"There is no instance {place}.", err=True)
@@ -248,26 +253,45 @@ def report(target: Target, release: Release) -> int:
     else:
         click.echo(f"{done} {place}", err=True)
         click.echo(f"Not confirmed by all subscribers: {missing(delivery)}.", err=True)
-    if release.drained is not None and not release.removed:
-        click.echo(
-            "It stays out of service when it registers again, until"
-            f" `ss-govern update {place} --enable{target.place}`.",
-            err=True,
-        )
+    print_return(target, place, release.may_return, _stays_disabled(release))
     if delivery.silent_total:
         click.echo(
             f"{counted(delivery.silent_total, 'client')} of an older version cannot confirm the "
             f"change: {_names(delivery.silent, delivery.silent_total)}.",
             err=True,
         )
-    if delivery.unconfirmed_ports:
-        ports = " or ".join(delivery.unconfirmed_ports)
+    print_ports(delivery.unconfirmed_ports, STILL_CALLING)
+    return EXIT_OK if known else EXIT_FAILED
+
+
+def _stays_disabled(release: Release) -> bool:
+    return release.stays_disabled if release.removed else release.drained is not None
+
+
+def print_return(target: Target, place: str, may_return: bool, stays_disabled: bool) -> None:
+    """Say whether an instance that was taken out can get calls again. `place` names it."""
+    if stays_disabled:
+        sentence = (
+            "It stays out of service when it registers again under this id, until"
+            f" `ss-govern update {place} --enable{target.place}`."
+        )
+    elif may_return:
+        sentence = (
+            "warning: if its program is still running, it can register again by itself and get"
+            f" calls. To keep it out of traffic, run `ss-govern drain {place}{target.place}` then."
+        )
+    else:
+        sentence = "It gets calls again if its program restarts, or registers it anew."
+    click.echo(sentence, err=True)
+
+
+def print_ports(ports: Iterable[str], consequence: str) -> None:
+    """Name the ports of other registries, whose callers no wait covers."""
+    if names := " or ".join(ports):
         click.echo(
-            f"Callers that use the port for {ports} cannot confirm the change, and may call the "
-            "instance until their next refresh: wait that long before you stop it.",
+            f"Callers that use the port for {names} cannot confirm the change, and {consequence}.",
             err=True,
         )
-    return EXIT_OK if known else EXIT_FAILED
 
 
 def _delivery_document(delivery: Delivery | None) -> dict[str, object] | None:
@@ -280,6 +304,8 @@ def _delivery_document(delivery: Delivery | None) -> dict[str, object] | None:
         "subscribers": delivery.subscribers,
         "lacking": [_document(each) for each in delivery.lacking],
         "lacking_total": delivery.lacking_total,
+        "rejected": [_document(each) for each in delivery.rejected],
+        "rejected_total": delivery.rejected_total,
         "silent_total": delivery.silent_total,
         "unanswered": list(delivery.unanswered),
         "unconfirmed_ports": list(delivery.unconfirmed_ports),
@@ -306,12 +332,12 @@ def warn_of_dead_nodes(registry: Registry) -> None:
 def missing(delivery: Delivery) -> str:
     """Describe the subscribers and nodes that have not confirmed yet."""
     parts = []
+    if delivery.rejected_total:
+        parts.append(f"{delivery.rejected_total} of {delivery.subscribers} rejected it")
+    # A caller that may not read the service gets only the counts.
     if delivery.rejected:
         who = _names(delivery.rejected, delivery.rejected_total)
-        reason = visible(delivery.rejected[0].rejection)
-        parts.append(
-            f"{delivery.rejected_total} of {delivery.subscribers} rejected it ({who}): {reason}"
-        )
+        parts[-1] += f" ({who}): {visible(delivery.rejected[0].rejection)}"
     if delivery.lacking_total:
         who = _names(delivery.lacking, delivery.lacking_total)
         parts.append(f"{delivery.lacking_total} of {delivery.subscribers} lack it ({who})")

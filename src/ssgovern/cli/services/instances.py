@@ -14,15 +14,26 @@ from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import stop_requested
 from ssgovern.cli.options import Target, client_command, pairs
-from ssgovern.cli.output import print_json, toned, visible
-from ssgovern.cli.services.drain import WAIT_S, id_of, release_instance
+from ssgovern.cli.output import counted, print_json, toned, visible
+from ssgovern.cli.services.drain import (
+    STILL_CALLING,
+    WAIT_S,
+    id_of,
+    missing,
+    print_ports,
+    print_return,
+    print_unconfirmed,
+    release_instance,
+    warn_of_dead_nodes,
+)
 from ssgovern.cli.services.formatting import instance_document, print_instances
 from ssgovern.cli.services.groups import naming_group, print_group_advice
 from ssgovern.cli.services.other_ports import print_other_ports
-from ssgovern.errors import SsGovernError
-from ssgovern.model import Status
+from ssgovern.errors import PermissionDeniedError, SsGovernError
+from ssgovern.model import Instance, LogPosition, Status
 from ssgovern.model.health import HealthCheck
 from ssgovern.sdk.client.registering.presence import Place
+from ssgovern.sdk.client.registry import Registry
 
 T = TypeVar("T")
 
@@ -42,19 +53,33 @@ _DEREGISTER_HELP = """\b
 Examples:
   ss-govern deregister orders 10.0.0.7:8080
   ss-govern deregister orders 10.0.0.7:8080 --wait 30   wait for all subscribers
-`ss-govern get SERVICE` shows the ids. An instance whose process is alive and registered with
-the SDK stays removed until that process registers again. Exit code 1 if it did not exist.
+`ss-govern get SERVICE` shows the ids. An instance of the SDK stays removed until its program
+registers it again. The Spring starter and other registries' clients do that by themselves, so
+use `ss-govern drain` to keep a running instance out of traffic. Exit code 1 if it did not exist.
 """
 
 _UPDATE_HELP = """\b
 Examples:
-  ss-govern update orders 10.0.0.7:8080 --weight 10
+  ss-govern update orders 10.0.0.7:8080 --weight 10 --wait
   ss-govern update orders 10.0.0.7:8080 --meta lane=blue --unset beta
   ss-govern update orders 10.0.0.7:8080 --disable      take it out of traffic
   ss-govern update orders 10.0.0.7:8080 --enable
   ss-govern update orders 10.0.0.7:8080 --reset        restore its own weight and metadata
 Weight, metadata and --disable persist until you undo them, even if the instance registers again.
 """
+
+
+_wait_option = click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(min=0.0),
+    is_flag=False,
+    flag_value=WAIT_S,
+    default=None,
+    metavar="[SECONDS]",
+    help="Wait up to this long for all subscribers to confirm; exit code 1 if one does not."
+    f"  [with no number: {WAIT_S:g}]",
+)
 
 
 def instance_options(function: Callable[..., T], *, needs_port: bool = True) -> Callable[..., T]:
@@ -201,16 +226,7 @@ def _print_event(target: Target, event: str, service: str, instance_id: str, hin
 @click.argument("service")
 @click.argument("instance_id", metavar="INSTANCE")
 @click.option("--if-revision", type=int, default=0, help="Only if last changed at this revision.")
-@click.option(
-    "--wait",
-    "wait_s",
-    type=click.FloatRange(min=0.0),
-    is_flag=False,
-    flag_value=WAIT_S,
-    default=None,
-    metavar="[SECONDS]",
-    help=f"Wait up to this long for all subscribers to confirm.  [with no number: {WAIT_S:g}]",
-)
+@_wait_option
 @client_command
 async def deregister(
     target: Target, service: str, instance_id: str, if_revision: int, wait_s: float | None
@@ -221,19 +237,18 @@ async def deregister(
     async with connected(target) as registry, naming_group(target, registry, service):
         if wait_s is not None:
             return await release_instance(target, registry, service, instance_id, wait_s)
-        removed = await registry.deregister(
-            service,
-            instance_id,
-            group=target.group_name,
-            any_owner=True,
-            if_revision=if_revision,
+        answer = await registry._remove(
+            service, instance_id, target.group_name, if_revision, any_owner=True
         )
-        if not removed:
+        if not (removed := answer.removed):
             await print_group_advice(target, registry, service)
     if target.json:
-        print_json({"service": service, "instance": instance_id, "removed": removed})
+        afterwards = {"may_return": answer.may_return, "stays_disabled": answer.stays_disabled}
+        print_json({"service": service, "instance": instance_id, "removed": removed} | afterwards)
     elif removed:
-        click.echo(f"deregistered {service} {visible(instance_id)}")
+        place = f"{service} {visible(instance_id)}"
+        click.echo(f"deregistered {place}")
+        print_return(target, place, answer.may_return, answer.stays_disabled)
     else:
         click.echo(
             f"There is no instance {visible(instance_id)} of {service};"
@@ -260,6 +275,7 @@ async def deregister(
 @click.option("--clear-meta", is_flag=True, help="Remove all metadata first.")
 @click.option("--reset", is_flag=True, help="Undo operators' changes to weight and metadata.")
 @click.option("--if-revision", type=int, default=0, help="Only if last changed at this revision.")
+@_wait_option
 @client_command
 async def update(
     target: Target,
@@ -273,6 +289,7 @@ async def update(
     clear_meta: bool,
     reset: bool,
     if_revision: int,
+    wait_s: float | None,
 ) -> int:
     """Change the given fields of INSTANCE of SERVICE."""
     given = (weight, status, enabled)
@@ -295,6 +312,57 @@ async def update(
         )
         if enabled is not None:
             await print_other_ports(target, registry, service, instance.id, is_enabled=enabled)
+        _print_updated(target, service, instance)
+        if weight is not None and instance.available:
+            consequence = "may ignore the weight"
+        else:
+            consequence = "get it at their next refresh" if instance.available else STILL_CALLING
+        return await _report_delivery(target, registry, service, instance, wait_s, consequence)
+
+
+async def _report_delivery(
+    target: Target,
+    registry: Registry,
+    service: str,
+    instance: Instance,
+    wait_s: float | None,
+    consequence: str,
+) -> int:
+    """Name the callers that cannot confirm an update, and wait for the others if asked to."""
+    group, timeout_s = target.group_name, target.hint_timeout_s if wait_s is None else None
+    try:
+        found = await registry.subscribers(service, group=group, timeout=timeout_s)
+    except SsGovernError as error:
+        if wait_s is not None:
+            raise
+        # The update itself needs no right to read.
+        if not isinstance(error, PermissionDeniedError):
+            click.echo(f"warning: could not look up the callers of {service}: {error}", err=True)
+        return EXIT_OK
+    print_ports(found.unconfirmed_ports, consequence)
+    if wait_s is None:
+        return EXIT_OK
+    # A node that lags reports an earlier revision than that of the update.
+    epoch, revision = found.position or (1, 0)
+    delivery = await registry.await_applied(
+        service,
+        LogPosition(epoch, max(revision, instance.revision)),
+        group=group,
+        timeout=wait_s,
+        on_progress=None if target.json else print_unconfirmed,
+    )
+    warn_of_dead_nodes(registry)
+    if not delivery.complete:
+        click.echo(f"Not confirmed by all subscribers: {missing(delivery)}.", err=True)
+        return EXIT_FAILED
+    confirmed = delivery.subscribers - delivery.silent_total
+    click.echo(
+        f"Confirmed by {confirmed} of {counted(delivery.subscribers, 'subscriber')}.", err=True
+    )
+    return EXIT_OK
+
+
+def _print_updated(target: Target, service: str, instance: Instance) -> None:
     if not instance.host:
         # If the caller lacks read permission, the node returns only these fields.
         known = {"id": instance.id, "revision": instance.revision, "lease_ms": instance.lease_ms}
@@ -306,4 +374,3 @@ async def update(
         print_json({"service": service, "instance": instance_document(instance)})
     else:
         print_instances([instance])
-    return EXIT_OK

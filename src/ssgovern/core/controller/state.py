@@ -16,7 +16,7 @@ from ssgovern.model import NodeId, ShardId
 
 FORMAT_VERSION = 1
 """The format version with which a new cluster starts. Every release supports this version."""
-FORMAT_VERSION_MAX = 8
+FORMAT_VERSION_MAX = 9
 """The newest format version that this release supports.
 
 Format 2 adds the field `Record.apply_version` to shard entries, and stops nodes from authenticating
@@ -26,6 +26,7 @@ Format 5 adds marks, which end soon after their instance, and updates of large i
 Format 6 adds version 1 of the entries of transactions (`Entry.version`), and the signs of rollouts.
 Format 7 stores a mark that outlives its instance also if the instance has no owner.
 Format 8 answers a login with a token by a ticket, and no longer by the token itself.
+Format 9 keeps an operator's overrides for a removed instance whose program registers it again.
 """
 
 

@@ -32,6 +32,10 @@ class OperatorDecision(NamedTuple):
     """If the fields above include marks, the decision that remains when the marks end."""
     marks_kept_ms: int = 0
     """How long after `left_ms` the marks end."""
+    only_for: tuple[bytes, ...] = ()
+    """If not empty, the leases whose instance an operator removed. Any other owner is a successor,
+    whose registration ends the decision.
+    """
 
     @property
     def changes_document(self) -> bool:
@@ -51,8 +55,10 @@ class OperatorDecision(NamedTuple):
             return self.unmarked._replace(left_ms=time_ms)
         return self._replace(left_ms=time_ms)
 
-    def after_return(self, time_ms: int) -> OperatorDecision:
+    def after_return(self, time_ms: int, owner: bytes) -> OperatorDecision:
         """Return what remains of the decision when its instance is registered again."""
+        if self.only_for and owner not in self.only_for:
+            return UNDECIDED
         if not self.left_ms:
             return self
         gone_ms = time_ms - self.left_ms
@@ -178,6 +184,7 @@ def decision_to_wire(instance_id: str, decision: OperatorDecision) -> log_pb2.De
         left_ms=decision.left_ms,
         unmarked=None if decision.unmarked is None else decision_to_wire("", decision.unmarked),
         marks_kept_ms=decision.marks_kept_ms,
+        only_for=decision.only_for,
     )
 
 
@@ -191,4 +198,5 @@ def decision_from_wire(message: log_pb2.Decision) -> OperatorDecision:
         message.left_ms,
         decision_from_wire(message.unmarked) if message.HasField("unmarked") else None,
         message.marks_kept_ms,
+        tuple(message.only_for),
     )

@@ -11,7 +11,7 @@ from ssgovern.core.registry.decisions import OperatorDecision
 from ssgovern.core.registry.health import has_lost_owner, without_checks
 from ssgovern.core.registry.topics import Topic
 from ssgovern.errors import LimitExceededError, SsGovernError
-from ssgovern.model import ServiceKey, SessionId
+from ssgovern.model import Outcome, ServiceKey, SessionId
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.records import InstanceToRegister
@@ -139,14 +139,14 @@ class Service(Topic[StoredInstance]):
         entry = self.instances.get(instance_id)
         return entry is not None and owned_by(session_id, self.owners_of(entry)) is not None
 
-    def decision_at(self, instance_id: str, time_ms: int) -> OperatorDecision | None:
+    def decision_at(self, instance_id: str, time_ms: int, owner: bytes) -> OperatorDecision | None:
         """Return the operator override for an instance id that is being registered, if any.
 
         An override that has expired is deleted instead.
         """
         decision = self.decisions.get(instance_id)
         if decision is not None:
-            self.note_decision(instance_id, decision.after_return(time_ms))
+            self.note_decision(instance_id, decision.after_return(time_ms, owner))
         return self.decisions.get(instance_id)
 
     def note_decision(self, instance_id: str, decision: OperatorDecision) -> SsGovernError | None:
@@ -194,6 +194,19 @@ def is_available(instance: model_pb2.Instance) -> bool:
         and not instance.out_of_service
         and instance.weight > 0.0
     )
+
+
+class Removal(Outcome):
+    """The outcome of removing an instance with all its owners; see `DeregisterResponse`."""
+
+    __slots__ = ("may_return", "stays_disabled")
+
+    def __init__(
+        self, before: bytes, owners: tuple[SessionId, ...], may_return: bool, stays_disabled: bool
+    ) -> None:
+        super().__init__(removed=True, owners=owners, before=before)
+        self.may_return = may_return
+        self.stays_disabled = stays_disabled
 
 
 def own_document(entry: StoredInstance) -> model_pb2.Instance:

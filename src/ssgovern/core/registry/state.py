@@ -19,6 +19,7 @@ from ssgovern.compiled import twin
 from ssgovern.core.registry.decisions import UNDECIDED, apply_decision, decide
 from ssgovern.core.registry.entries import (
     NO_SESSION,
+    Removal,
     Service,
     StoredInstance,
     adds_owner,
@@ -50,6 +51,7 @@ from ssgovern.wire.codec import encode, key_from_wire
 from ssgovern.wire.handmade import registered_instance
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.records import (
+    APPLY_VERSION_WITH_LASTING_OVERRIDES,
     APPLY_VERSION_WITH_MARKS,
     APPLY_VERSION_WITH_OWNERLESS_MARKS,
     InstanceToRegister,
@@ -211,7 +213,7 @@ class ShardState(Topics[Service]):
         decision = None
         if service.decisions:
             time_ms = registered.time_ms if registered.apply_version else 0
-            decision = service.decision_at(instance_id, time_ms)
+            decision = service.decision_at(instance_id, time_ms, session_id)
         encoded = registered_instance(
             registered.instance,
             revision,
@@ -293,11 +295,7 @@ class ShardState(Topics[Service]):
         refused = refusal(entry, mine, any_owner=change.any_owner, if_revision=change.if_revision)
         if refused is not None:
             return refused
-        if change.any_owner:
-            # Removal by an operator also clears the operator decision, so that a later instance
-            # with this id does not inherit it.
-            service.decisions.pop(entry.id, None)
-        elif len(owners) > 1:
+        if not change.any_owner and len(owners) > 1:
             assert mine is not None, "a non-owner was rejected above"
             self._leave(entry, mine, revision, change.session_id, DEREGISTERED, time_ms)
             return Outcome(removed=True, before=entry.encoded)
@@ -307,7 +305,36 @@ class ShardState(Topics[Service]):
             cause = DEREGISTERED if change.session_id else log_pb2.SESSION_END_EXPIRED
             self.events.note(time_ms, self.position, entry, None, change.session_id, cause)
         sessions = tuple(each.session_id for each in owners if each.session_id)
-        return Outcome(removed=True, owners=sessions, before=entry.encoded)
+        if not change.any_owner:
+            return Outcome(removed=True, owners=sessions, before=entry.encoded)
+        settled = self._settle_overrides(service, entry, owners, is_by_node=not change.session_id)
+        return Removal(entry.encoded, sessions, *settled)
+
+    def _settle_overrides(
+        self,
+        service: Service,
+        removed: StoredInstance,
+        owners: tuple[StoredInstance, ...],
+        *,
+        is_by_node: bool,
+    ) -> tuple[bool, bool]:
+        """Decide what remains of the overrides of an instance that was removed with all owners.
+
+        A successor with the same id must not inherit them. But only the SDK is told of a removal:
+        any other client registers again by itself, and must not return to traffic. Return
+        `may_return` and `stays_disabled`.
+        """
+        leases = tuple(each.session_id for each in owners if each.lease_ms)
+        # The lease of another registry's client does not tell it from its successor.
+        is_foreign = bool(own_document(removed).foreign.protocol)
+        kept = service.decisions.get(removed.id, UNDECIDED)
+        if self._apply_version < APPLY_VERSION_WITH_LASTING_OVERRIDES:
+            kept = UNDECIDED
+        elif not (is_foreign or is_by_node):
+            kept = kept._replace(only_for=leases) if leases else UNDECIDED
+        service.note_decision(removed.id, kept)
+        is_out = (kept.unmarked or kept).out_of_service
+        return (is_foreign or bool(leases)) and not is_out, is_out and not kept.only_for
 
     def _updated(self, revision: int, change: log_pb2.InstanceUpdated, time_ms: int) -> Outcome:
         entry = self._find(change.service, change.instance_id)
@@ -339,6 +366,10 @@ class ShardState(Topics[Service]):
             # An instance without an owner is changed in place, unless the change must outlive it,
             # or an earlier override would hide the change.
             overrides = overrides or wanted.mark_kept_ms > 0 or before.changes_document
+        if self._apply_version >= APPLY_VERSION_WITH_LASTING_OVERRIDES:
+            # Another registry's client, such as Consul's, would undo a change in place.
+            is_operators = not wanted.HasField("mark_kept_ms")
+            overrides = overrides or (is_operators and bool(own_document(entry).foreign.protocol))
         if mine is None and change.any_owner and self._apply_version and overrides:
             # Store an operator's change as a decision, so that it still applies after the instance
             # is registered again. Operators' requests have `any_owner` set. Checking only that the
@@ -347,6 +378,9 @@ class ShardState(Topics[Service]):
             own, operators = native_pb2.InstanceChange(), wanted
             if wanted.HasField("status"):
                 own.status = wanted.status
+        if operators.ByteSize():
+            # This decision is about the id again, and no longer about the removed process.
+            before = before._replace(only_for=())
         allowed = update_limits(self._apply_version)
         is_mark = (
             wanted.HasField("mark_kept_ms") and self._apply_version >= APPLY_VERSION_WITH_MARKS

@@ -467,19 +467,32 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         A conditional request is not retried after a lost connection: it raises UnavailableError,
         and its outcome is unknown.
         """
+        answer = await self._remove(
+            service, instance_id, group, if_revision, any_owner=any_owner, timeout=timeout
+        )
+        return answer.removed
+
+    async def _remove(
+        self,
+        service: str,
+        instance_id: str,
+        group: str,
+        if_revision: int,
+        *,
+        any_owner: bool,
+        timeout: float | None = None,
+    ) -> native_pb2.DeregisterResponse:
         key = self._key(service, group)
         check_instance_id(arguments.text("instance_id", instance_id))
         if_revision = checked_revision(if_revision)
-        deadline = self._deadline(timeout)
-        response = await self._deregister(
+        return await self._deregister(
             key,
             instance_id,
-            deadline,
+            self._deadline(timeout),
             any_owner=any_owner,
             if_revision=if_revision,
             repeatable=not if_revision,
         )
-        return response.removed
 
     async def _deregister(
         self,
@@ -720,7 +733,8 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
 
         If this client owns the instance, draining sets its status to stopping, until it is
         registered again. With `any_owner`, draining sets `enabled=False` instead. That lasts until
-        you call `update(enabled=True)`, or remove the instance with `any_owner`.
+        you call `update(enabled=True)`. A removal with `any_owner` ends it too, unless the instance
+        is of another registry's client: see `Release.stays_disabled`.
         """
         key = self._key(service, group)
         check_instance_id(arguments.text("instance_id", instance_id))
@@ -794,7 +808,8 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         # Wait even if this response says that nothing was removed. An earlier attempt may have
         # removed the instance, and its response may have been lost.
         gone = await wait_for_delivery(self._session, key, position, deadline, on_progress)
-        return Release(key, instance_id, drained, response.removed, gone)
+        afterwards = response.may_return, response.stays_disabled
+        return Release(key, instance_id, drained, response.removed, gone, *afterwards)
 
     # --- capabilities ----------------------------------------------------------------------
 

@@ -24,7 +24,11 @@ from ssgovern.model import SHARDS, Instance, LogPosition, ServiceKey, Status, sh
 from ssgovern.sim.components import SimulatedComponents
 from ssgovern.wire.codec import instance_from_wire, key_from_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
-from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_OWNERLESS_MARKS
+from ssgovern.wire.records import (
+    APPLY_VERSION_WITH_LASTING_OVERRIDES,
+    APPLY_VERSION_WITH_MARKS,
+    APPLY_VERSION_WITH_OWNERLESS_MARKS,
+)
 
 NO_INSTANCES: Mapping[str, Instance] = MappingProxyType({})
 
@@ -80,6 +84,7 @@ class OperatorDecisions:
     unmarked: OperatorDecisions | None = None
     """The overrides that remain when marks end; None if no mark was set."""
     marks_kept_ms: int = 0
+    only_for: list[bytes] = field(default_factory=list)
 
     def over(self, instance: Instance) -> Instance:
         metadata = {k: v for k, v in instance.metadata.items() if k not in self.removed}
@@ -216,7 +221,8 @@ class ShardLedger:
         decided = history.decided.get(name)
         if decided is not None:
             gone_ms = record.time_ms - decided.left_ms if decided.left_ms else 0
-            if record.apply_version and gone_ms > limits.DECISION_KEPT_MS:
+            is_successor = decided.only_for and change.session_id not in decided.only_for
+            if is_successor or (record.apply_version and gone_ms > limits.DECISION_KEPT_MS):
                 del history.decided[name]
             elif decided.unmarked is not None and gone_ms > decided.marks_kept_ms:
                 history.decided[name] = decided.unmarked
@@ -244,7 +250,15 @@ class ShardLedger:
         if name not in history.now or not _may_change(history, change):
             return
         if change.any_owner:
-            history.decided.pop(name, None)
+            leases = [each.session_id for each in history.owners[name] if each.instance.lease_ms]
+            lasts = leases or not change.session_id
+            if not lasts or record.apply_version < APPLY_VERSION_WITH_LASTING_OVERRIDES:
+                history.decided.pop(name, None)
+            elif change.session_id and name in history.decided:
+                decided = history.decided[name]
+                decided.only_for = leases
+                if decided.unmarked is not None and not decided.marks_kept_ms:
+                    decided.unmarked.only_for = leases
             history.owners[name] = []
         else:
             acting = _acting_owner(history, name, change.session_id)
@@ -263,6 +277,11 @@ class ShardLedger:
         is_mark = (
             wanted.HasField("mark_kept_ms") and record.apply_version >= APPLY_VERSION_WITH_MARKS
         )
+        is_operators = change.any_owner and not any(
+            each.session_id == change.session_id for each in history.owners[name]
+        )
+        if is_operators or wanted.reset or wanted.HasField("out_of_service"):
+            decided.only_for = []
         before = deepcopy(decided)
         layers = [decided] if is_mark or decided.unmarked is None else [decided, decided.unmarked]
         for layer in layers:

@@ -159,7 +159,7 @@ class SnapshotService(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., revision: _Optional[int] = ..., instances: _Optional[_Iterable[_Union[SnapshotInstance, _Mapping]]] = ..., out_of_service: _Optional[_Iterable[str]] = ..., decisions: _Optional[_Iterable[_Union[Decision, _Mapping]]] = ...) -> None: ...
 
 class Decision(_message.Message):
-    __slots__ = ("instance_id", "out_of_service", "weight", "metadata_set", "metadata_removed", "left_ms", "unmarked", "marks_kept_ms")
+    __slots__ = ("instance_id", "out_of_service", "weight", "metadata_set", "metadata_removed", "left_ms", "unmarked", "marks_kept_ms", "only_for")
     class MetadataSetEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -175,6 +175,7 @@ class Decision(_message.Message):
     LEFT_MS_FIELD_NUMBER: _ClassVar[int]
     UNMARKED_FIELD_NUMBER: _ClassVar[int]
     MARKS_KEPT_MS_FIELD_NUMBER: _ClassVar[int]
+    ONLY_FOR_FIELD_NUMBER: _ClassVar[int]
     instance_id: str
     out_of_service: bool
     weight: float
@@ -183,7 +184,8 @@ class Decision(_message.Message):
     left_ms: int
     unmarked: Decision
     marks_kept_ms: int
-    def __init__(self, instance_id: _Optional[str] = ..., out_of_service: _Optional[bool] = ..., weight: _Optional[float] = ..., metadata_set: _Optional[_Mapping[str, str]] = ..., metadata_removed: _Optional[_Iterable[str]] = ..., left_ms: _Optional[int] = ..., unmarked: _Optional[_Union[Decision, _Mapping]] = ..., marks_kept_ms: _Optional[int] = ...) -> None: ...
+    only_for: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, instance_id: _Optional[str] = ..., out_of_service: _Optional[bool] = ..., weight: _Optional[float] = ..., metadata_set: _Optional[_Mapping[str, str]] = ..., metadata_removed: _Optional[_Iterable[str]] = ..., left_ms: _Optional[int] = ..., unmarked: _Optional[_Union[Decision, _Mapping]] = ..., marks_kept_ms: _Optional[int] = ..., only_for: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class SnapshotInstance(_message.Message):
     __slots__ = ("id", "session_id", "persistent", "instance", "older", "newer", "definitions")

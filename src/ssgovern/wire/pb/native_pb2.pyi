@@ -280,16 +280,20 @@ class DeregisterRequest(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ..., audited: _Optional[bool] = ...) -> None: ...
 
 class DeregisterResponse(_message.Message):
-    __slots__ = ("epoch", "revision", "removed", "before")
+    __slots__ = ("epoch", "revision", "removed", "before", "may_return", "stays_disabled")
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     REMOVED_FIELD_NUMBER: _ClassVar[int]
     BEFORE_FIELD_NUMBER: _ClassVar[int]
+    MAY_RETURN_FIELD_NUMBER: _ClassVar[int]
+    STAYS_DISABLED_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     revision: int
     removed: bool
     before: _model_pb2.Instance
-    def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., removed: _Optional[bool] = ..., before: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ...) -> None: ...
+    may_return: bool
+    stays_disabled: bool
+    def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., removed: _Optional[bool] = ..., before: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ..., may_return: _Optional[bool] = ..., stays_disabled: _Optional[bool] = ...) -> None: ...
 
 class UpdateRequest(_message.Message):
     __slots__ = ("service", "instance_id", "any_owner", "if_revision", "change", "lease", "tell_before", "audited")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 import pytest
-from support.builders import ORDERS, Shard, ended, registered, updated
+from support.builders import ORDERS, Shard, deregistered, ended, registered, updated
 
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
@@ -92,3 +92,49 @@ def test_a_lasting_mark_needs_no_owner(apply_version: int, kept_ms: int, weight:
     assert shown(shard) == (False, weight)
     shard.apply(updated("other", "a", any_owner=True, weight=2.0))
     assert shown(shard) == (False, 2.0)
+
+
+_CONSUL = {"foreign": {"protocol": "consul"}, "persistent": True}
+_LEASED = {"lease_ms": 30_000}
+
+
+@pytest.mark.parametrize(
+    ("fields", "owner", "remover", "next_owner", "holds"),
+    [
+        pytest.param({}, "old", "other", "old", False, id="the SDK"),
+        pytest.param(_LEASED, "old", "other", "old", True, id="the same lease"),
+        pytest.param(_LEASED, "old", "other", "new", False, id="a successor's lease"),
+        pytest.param(_CONSUL, "", "other", "", True, id="another registry's client"),
+        pytest.param({"persistent": True}, "old", "", "new", True, id="removed by the node"),
+    ],
+)
+@pytest.mark.parametrize("apply_version", [7, APPLY_VERSION])
+def test_a_removal_keeps_the_overrides_for_a_program_that_returns_by_itself(
+    fields: dict[str, Any],
+    owner: str,
+    remover: str,
+    next_owner: str,
+    holds: bool,
+    apply_version: int,
+) -> None:
+    """Regression: a drained Nacos instance returned to traffic. Older entries replay as before."""
+    shard = Shard(apply_version)
+    shard.apply(registered(owner, "a", weight=10.0, **fields))
+    shard.apply(updated("other", "a", any_owner=True, out_of_service=True, weight=1.0))
+    shard.apply(deregistered(remover, "a", any_owner=True))
+    copy = ShardState(shard.state.shard, make_part)
+    restore(copy, shard.state.position, encode_chunks(capture(shard.state)))
+    shard.state = copy
+    shard.apply(registered(next_owner, "a", weight=10.0, **fields))
+    assert shown(shard) == ((True, 1.0) if holds and apply_version > 7 else (False, 10.0))
+
+
+@pytest.mark.parametrize("is_drained_again", [False, True])
+def test_a_removed_lease_that_returned_passes_on_only_a_new_drain(is_drained_again: bool) -> None:
+    """The successor of a drained and removed process is up, although that process came back."""
+    shard, drain = Shard(APPLY_VERSION), {"any_owner": True, "out_of_service": True}
+    shard.apply(registered("old", "a", **_LEASED), updated("other", "a", **drain))
+    shard.apply(deregistered("other", "a", any_owner=True), registered("old", "a", **_LEASED))
+    if is_drained_again:
+        shard.apply(updated("other", "a", **drain))
+    assert successor(shard, 1) == (is_drained_again, 10.0)

@@ -226,10 +226,10 @@ def test_a_drain_removes_the_instance_unless_it_was_replaced(replaced: bool) -> 
                 await registrar.register(ORDERS, instance("a"), LEASE)
             return await registry.await_applied(ORDERS.service, position)
 
-        delivery, removed = await registrar.drain(
+        delivery, removal = await registrar.drain(
             InstanceRef(ORDERS, "a", LEASE), wait, deregister=True
         )
-        assert (delivery.complete, removed) == (True, not replaced)
+        assert (delivery.complete, removal is None) == (True, replaced)
         assert await ids(registry) == (["a"] if replaced else [])
 
     play(body)

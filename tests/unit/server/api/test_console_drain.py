@@ -39,7 +39,7 @@ def test_a_drain_warns_of_callers_on_other_ports(tmp_path: Path) -> None:
 
 
 def test_an_unconfirmed_instance_is_not_counted_as_drained() -> None:
-    """A drain of several instances names each one that is still registered."""
+    """A drain of several instances names each one that a subscriber may still call."""
     site = Site()
     site.register("a")
     site.cluster_client.lacking = (Subscriber("07", "slow", "10.0.0.9:1", 2, True, None, 0.5),)
@@ -51,4 +51,4 @@ def test_an_unconfirmed_instance_is_not_counted_as_drained() -> None:
             return await console.post(path, data={"id": "a"}, headers=OURS)
 
     told = in_loop(drain).json()["told"]
-    assert told.startswith("0 drained; a is out of service and still registered")
+    assert told.startswith("0 drained; a is out of service; subscribers that have not confirmed")

@@ -134,7 +134,7 @@ async def wait_for_delivery(
         delivery = _delivery(key, position, answers, nodes != queried_nodes(session))
         if delivery.complete and ended_s - began_s <= CONFIRM_S:
             return delivery
-        if delivery.rejected and not delivery.lacking_total and began_s >= final_s:
+        if delivery.rejected_total and not delivery.lacking_total and began_s >= final_s:
             return delivery
         if on_progress is not None:
             on_progress(delivery)
@@ -142,7 +142,7 @@ async def wait_for_delivery(
         only_older = older and all(each.applied for each in answers.responses.values())
         if only_older or ended_s + PAUSE_S + MARGIN_S >= deadline:
             return delivery
-        if answers.failed or not answers.responses or delivery.rejected:
+        if answers.failed or not answers.responses or delivery.rejected_total:
             await asyncio.sleep(PAUSE_S)
 
 
@@ -180,12 +180,14 @@ def _delivery(
     rejected = [
         subscriber_from_wire(row, node) for node in responses for row in responses[node].rejected
     ]
+    # A caller that may not read the service gets the count, but no rows.
+    rejected_total = sum(each.rejected_total for each in responses.values())
     named = {each.session_id for each in lacking}
     return Delivery(
         key,
         position,
         complete=bool(responses)
-        and not (answers.failed or nodes_changed or rejected)
+        and not (answers.failed or nodes_changed or rejected_total)
         and all(each.applied for each in responses.values()),
         subscribers=sum(each.subscribers_total for each in responses.values()),
         lacking=merged(lacking),
@@ -196,7 +198,7 @@ def _delivery(
         silent=merged(silent),
         silent_total=sum(each.silent_total for each in responses.values()),
         rejected=merged(rejected),
-        rejected_total=sum(each.rejected_total for each in responses.values()),
+        rejected_total=rejected_total,
         unconfirmed_ports=tuple(
             sorted({name for each in responses.values() for name in each.unconfirmed_ports})
         ),

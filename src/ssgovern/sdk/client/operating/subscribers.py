@@ -113,6 +113,10 @@ class Release:
 
     An instance that was registered under the same id during the drain is not removed.
     """
+    may_return: bool = False
+    """Whether the removed instance's program, if it still runs, can return to traffic by itself."""
+    stays_disabled: bool = False
+    """Whether an instance that registers under the removed one's id is disabled."""
 
     @property
     def complete(self) -> bool:

@@ -287,6 +287,8 @@ class Presence:
 
 
 def _lacking(delivery: Delivery) -> str:
+    if delivery.rejected_total:
+        return f"{delivery.rejected_total} of {delivery.subscribers} subscribers rejected the news"
     if not delivery.lacking_total:
         return "not every node has confirmed that its subscribers know"
     names = ", ".join(f"{each.client_name} at {each.address}" for each in delivery.lacking[:3])

@@ -290,8 +290,8 @@ class Registrar:
         wait: Callable[[LogPosition], Awaitable[Delivery]],
         *,
         deregister: bool,
-    ) -> tuple[Delivery, bool]:
-        """Drain an instance; return the delivery report, and whether the instance was removed.
+    ) -> tuple[Delivery, native_pb2.DeregisterResponse | None]:
+        """Drain an instance; return the delivery report, and the response if it was removed.
 
         The report comes from `wait`, which waits until subscribers have applied a log position, as
         `Registry.await_applied` does.
@@ -308,7 +308,7 @@ class Registrar:
         delivery, removal = await drain_instance(
             steps, as_owner=target.lease is not None, deregister=deregister
         )
-        return delivery, removal is not None and removal.removed
+        return delivery, removal if removal is not None and removal.removed else None
 
     async def find(self, key: ServiceKey, instance_id: str) -> model_pb2.Instance | None:
         """Read an instance from its primary. Return None if it does not exist."""

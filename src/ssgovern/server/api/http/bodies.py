@@ -182,6 +182,12 @@ class Deregistered(Body):
     removed: bool = Field(description="false: there was none")
     epoch: int
     revision: int
+    may_return: bool = Field(
+        description="its program, if it still runs, can register it again by itself and get calls"
+    )
+    stays_disabled: bool = Field(
+        description="an instance that registers under this id gets no calls until it is enabled"
+    )
 
 
 class Renewed(Body):
@@ -250,6 +256,7 @@ class Subscriber(Body):
     disconnected: bool = Field(
         description="its connection is lost, and its session has not ended yet"
     )
+    rejection: str | None = Field(description="why it does not use the newest list")
 
 
 class Subscribers(Body):
@@ -271,6 +278,9 @@ class Drained(Body):
         description="every live subscriber knows that the instance is out of service"
     )
     removed: bool = Field(description="the instance was then deregistered")
+    stays_disabled: bool = Field(
+        description="an instance that registers under this id gets no calls until it is enabled"
+    )
     epoch: int
     revision: int = Field(description="revision at which it went out of service")
     subscribers: int
@@ -278,6 +288,10 @@ class Drained(Body):
         description="some subscribers that do not know yet; needs the right *read*"
     )
     lacking_total: int
+    rejected: list[Subscriber] = Field(
+        description="some subscribers that rejected the change; needs the right *read*"
+    )
+    rejected_total: int
     silent_total: int = Field(description="subscribers that do not report what they have applied")
     unconfirmed_ports: list[str] = Field(
         description="ports of other registries whose callers may still use the instance"

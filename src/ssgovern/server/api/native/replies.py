@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from ssgovern.compiled import twin
+from ssgovern.core.registry.entries import Removal
 from ssgovern.core.replication.proposals import Proposal
 from ssgovern.model import DONE, Outcome
 from ssgovern.wire.codec import encode, error_to_wire
@@ -139,6 +140,9 @@ class DeregisterReply(_WriteReply):
             removed=outcome.removed,
             before=self._before(outcome),
         )
+        if isinstance(outcome, Removal):
+            response.may_return = outcome.may_return
+            response.stays_disabled = outcome.stays_disabled
         connection.reply(MessageType.DEREGISTER, self._request_id, response.SerializeToString())
 
 

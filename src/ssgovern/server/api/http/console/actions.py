@@ -12,13 +12,13 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, SsGovernError
-from ssgovern.model import SHARDS
+from ssgovern.model import SHARDS, LogPosition
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.operating.subscribers import Delivery
 from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.server.api.http.console.calls import ConsoleCall, key_of, number_of
 from ssgovern.server.api.http.console.rendering import part, service_url
 from ssgovern.server.api.http.console.site import Site, action_response
-from ssgovern.server.api.http.console.texts import say
 from ssgovern.server.api.http.endpoints.cluster import decide
 from ssgovern.server.api.http.endpoints.draining import drain_via_cluster_client
 from ssgovern.server.api.http.endpoints.writes import change
@@ -35,6 +35,8 @@ class ActionReport(NamedTuple):
     text: str
     is_complete: bool = True
     warning: str = ""
+    position: LogPosition | None = None
+    """Where the change is in the log, if its delivery has not been awaited yet."""
 
 
 def guard_of(action: str) -> Guard:
@@ -44,39 +46,8 @@ def guard_of(action: str) -> Guard:
 
 async def on_instance(site: Site, call: ConsoleCall, id_: str, value: str = "") -> ActionReport:
     """Act on an instance and describe the result."""
-    cluster_client, language = site.backend.cluster_client, call.renderer.language
-    target, action = InstanceRef(key_of(call), id_), call.names["action"]
-    actor = actor_of(site.access, call.scope, f"/do{service_url(target.key)}/{part(id_)}/{action}")
-    match action:
-        case "weight":
-            try:
-                weight = float(value)
-            except ValueError:
-                raise InvalidArgumentError(
-                    f"weight {value[:50]!r} is not a number", field="weight"
-                ) from None
-            await change(cluster_client, actor, target, native_pb2.InstanceChange(weight=weight))
-            return ActionReport(say(language, "did_weight", id=id_, weight=f"{weight:g}"))
-        case "reset":
-            await change(cluster_client, actor, target, native_pb2.InstanceChange(reset=True))
-            return ActionReport(say(language, "did_reset", id=id_))
-        case "enable" | "disable":
-            wanted = native_pb2.InstanceChange(out_of_service=action == "disable")
-            await change(cluster_client, actor, target, wanted)
-            return ActionReport(say(language, f"did_{action}", id=id_))
-        case "drain":
-            patience_ms = limits.CONSOLE_DRAIN_MS
-            delivery, removed = await drain_via_cluster_client(
-                cluster_client, actor, caller_of(call.scope), target, patience_ms, deregister=True
-            )
-            outcome = "" if removed else "_changed" if delivery.complete else "_not_all"
-            text = say(language, f"did_drain{outcome}", id=id_, n=delivery.lacking_total)
-            ports = "/".join(delivery.unconfirmed_ports)
-            return ActionReport(
-                text, removed, ports and say(language, "did_drain_ports", ports=ports)
-            )
-        case _:
-            raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
+    [report] = await _with_delivery(site, call, [await _act(site, call, id_, value)])
+    return report
 
 
 async def on_instances(site: Site, call: ConsoleCall, ids: Sequence[str]) -> list[ActionReport]:
@@ -84,14 +55,73 @@ async def on_instances(site: Site, call: ConsoleCall, ids: Sequence[str]) -> lis
 
     async def act(id_: str) -> ActionReport:
         try:
-            return await on_instance(site, call, id_)
+            return await _act(site, call, id_)
         except (RefusedError, SsGovernError) as failed:
             error = failed.error if isinstance(failed, RefusedError) else failed
             return ActionReport(f"{id_}: {call.renderer.fault(error)}", is_complete=False)
 
     async with TaskGroup() as tasks:
         acting = [tasks.create_task(act(id_)) for id_ in dict.fromkeys(ids)]
-    return [each.result() for each in acting]
+    return await _with_delivery(site, call, [each.result() for each in acting])
+
+
+async def _act(site: Site, call: ConsoleCall, id_: str, value: str = "") -> ActionReport:
+    cluster_client, say = site.backend.cluster_client, call.renderer.say
+    target, action = InstanceRef(key_of(call), id_), call.names["action"]
+    actor = actor_of(site.access, call.scope, f"/do{service_url(target.key)}/{part(id_)}/{action}")
+    wanted = native_pb2.InstanceChange()
+    match action:
+        case "weight":
+            try:
+                wanted.weight = float(value)
+            except ValueError:
+                raise InvalidArgumentError(
+                    f"weight {value[:50]!r} is not a number", field="weight"
+                ) from None
+        case "reset":
+            wanted.reset = True
+        case "enable" | "disable":
+            wanted.out_of_service = action == "disable"
+        case "drain":
+            patience_ms = limits.CONSOLE_DRAIN_MS
+            delivery, _ = await drain_via_cluster_client(
+                cluster_client, actor, caller_of(call.scope), target, patience_ms, deregister=False
+            )
+            text = say("did_drain" if delivery.complete else "did_disable", id=id_)
+            return ActionReport(text, delivery.complete, _doubts(call, delivery))
+        case _:
+            raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
+    changed = await change(cluster_client, actor, target, wanted)
+    text = say(f"did_{action}", id=id_, weight=f"{wanted.weight:g}")
+    return ActionReport(text, position=LogPosition(changed.epoch, changed.revision))
+
+
+async def _with_delivery(
+    site: Site, call: ConsoleCall, reports: list[ActionReport]
+) -> list[ActionReport]:
+    """Wait briefly for the subscribers, and add a warning if some may lack the changes."""
+    key, last = key_of(call), max((e.position for e in reports if e.position), default=None)
+    if last is None:
+        return reports
+    registry = await site.backend.cluster_client.registry(key.namespace)
+    wait_s = limits.CONSOLE_DELIVERY_MS / 1000.0
+    delivery = await registry.await_applied(key.service, last, group=key.group, timeout=wait_s)
+    return [each._replace(warning=_doubts(call, delivery)) for each in reports]
+
+
+def _doubts(call: ConsoleCall, delivery: Delivery) -> str:
+    """Name the callers that may not obey a change."""
+    say, doubts = call.renderer.say, []
+    if delivery.rejected_total:
+        doubts.append(say("delivery_rejected", n=delivery.rejected_total))
+    if unconfirmed := delivery.lacking_total + delivery.silent_total:
+        doubts.append(say("delivery_lacking", n=unconfirmed))
+    if not (delivery.complete or doubts):
+        doubts.append(say("delivery_unknown"))
+    if ports := "/".join(delivery.unconfirmed_ports):
+        kind = {"drain": "calling", "disable": "calling"}.get(call.names["action"], "ignoring")
+        doubts.append(say(f"delivery_ports_{kind}", ports=ports))
+    return "; ".join(doubts)
 
 
 async def on_node(site: Site, call: ConsoleCall) -> Response:

@@ -342,9 +342,9 @@ OWN_TEXTS = {
     ),
     "enable_ask": Text("Put {id} back in service?", "重新上线 {id}？"),
     "drain_ask": Text(
-        "Drain {id}? It is taken out of service, then deregistered once every live subscriber"
-        " has confirmed.",
-        "摘流下线 {id}？先下线，待所有在线订阅者得知后再注销。",
+        "Drain {id}? This takes it out of service and waits for every live subscriber. It stays"
+        " out until you enable it, also after a restart.",
+        "摘流下线 {id}？将其下线并等待所有在线订阅者确认。在重新上线之前，即使重启也保持下线。",
     ),
     "pick": Text("Select {id}", "选择 {id}"),
     "pick_all": Text("Select all shown", "选择所有显示的实例"),
@@ -363,9 +363,10 @@ OWN_TEXTS = {
         "Put {n} instances back in service: {ids}?", "重新上线 {n} 个实例：{ids}？"
     ),
     "drain_n_ask": Text(
-        "Drain {n} instances: {ids}? Each is taken out of service, then deregistered once "
-        "every live subscriber has confirmed.",
-        "摘流下线 {n} 个实例：{ids}？先下线，待所有在线订阅者得知后再注销。",
+        "Drain {n} instances: {ids}? This takes them out of service and waits for every live"
+        " subscriber. They stay out until you enable them, also after a restart.",
+        "摘流下线 {n} 个实例：{ids}？将其下线并等待所有在线订阅者确认。"
+        "在重新上线之前，即使重启也保持下线。",
     ),
     "did_disable_n": Text("{n} out of service", "已下线 {n} 个"),
     "did_enable_n": Text("{n} back in service", "已上线 {n} 个"),
@@ -377,18 +378,25 @@ OWN_TEXTS = {
     "did_enable": Text("{id} is back in service", "{id} 已上线"),
     "did_disable": Text("{id} is out of service", "{id} 已下线"),
     "did_drain": Text("{id} is drained", "{id} 已摘流下线"),
-    "did_drain_changed": Text(
-        "{id} was disabled but not removed: it has registered again or is already gone",
-        "{id} 已下线但未注销：期间它已重新注册，或已不存在",
+    "delivery_rejected": Text(
+        "subscribers that rejected the change: {n}", "拒绝了此变更的订阅者：{n}"
     ),
-    "did_drain_ports": Text(
+    "delivery_lacking": Text(
+        "subscribers that have not confirmed the change: {n}", "尚未确认此变更的订阅者：{n}"
+    ),
+    "delivery_unknown": Text(
+        "not every node has confirmed that its subscribers have the change",
+        "并非所有节点都已确认其订阅者收到了此变更",
+    ),
+    "delivery_ports_calling": Text(
         "callers that use the port for {ports} cannot confirm, and may call until their next"
         " refresh: wait that long before you stop an instance",
         "使用 {ports} 端口的调用方无法确认，在下次刷新前仍可能调用：请等待这段时间再停止实例",
     ),
-    "did_drain_not_all": Text(
-        "{id} is out of service and still registered: {n} subscribers have not confirmed",
-        "{id} 已下线但仍注册：{n} 个订阅者尚未确认",
+    "delivery_ports_ignoring": Text(
+        "callers that use the port for {ports} cannot confirm: they get the change at their next"
+        " refresh, and may ignore weights",
+        "使用 {ports} 端口的调用方无法确认：它们在下次刷新时得到此变更，且可能忽略权重",
     ),
     # --- cluster
     "controller": Text("Controller", "控制器"),
@@ -737,7 +745,10 @@ OWN_TEXTS = {
     "did_user_enable": Text("{name} can log in again", "{name} 已启用"),
     "did_user_remove": Text("{name} is removed", "{name} 已删除"),
     "did_token_add": Text("Token created; it expires: {until}", "令牌已创建，过期时间：{until}"),
-    "did_token_revoke": Text("Token {name} is revoked", "令牌 {name} 已吊销"),
+    "did_token_revoke": Text(
+        "Token {name} is revoked; its clients are disconnected within a second",
+        "令牌 {name} 已吊销；其客户端将在一秒内被断开",
+    ),
     "did_role_add": Text("Role {name} created", "角色 {name} 已创建"),
     "did_role_set": Text("Role {name} changed", "角色 {name} 已更改"),
     "did_role_remove": Text("Role {name} is removed", "角色 {name} 已删除"),

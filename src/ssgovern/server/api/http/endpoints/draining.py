@@ -20,6 +20,7 @@ from ssgovern.server.api.http.endpoints.watching import position_in
 from ssgovern.server.api.http.request import ApiRequest
 from ssgovern.server.service.guards import Actor
 from ssgovern.server.service.node_guards import DRAIN
+from ssgovern.wire.pb import native_pb2
 
 _ANSWER_S = 1.0
 """Extra time for nodes to respond after the wait for subscribers has ended."""
@@ -58,6 +59,7 @@ def _subscriber(each: Subscriber) -> bodies.Subscriber:
         revision=position.revision,
         behind_ms=round(each.behind_s * 1000.0),
         disconnected=not each.connected,
+        rejection=each.rejection or None,
     )
 
 
@@ -71,7 +73,7 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
     request.give_time(body.timeout_ms + 4 * limits.HTTP_FORWARD_MS)
     actor, target = writes.target_of(context, request, DRAIN)
     may_read = actor.allows("read", target.key)
-    delivery, removed = await drain_via_cluster_client(
+    delivery, removal = await drain_via_cluster_client(
         context.backend.cluster_client,
         actor,
         request.caller,
@@ -81,16 +83,19 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
     )
     # A caller without read access to the service gets only counts, not the subscribers' names or
     # addresses.
-    lacking = delivery.lacking[: limits.HTTP_PAGE_DEFAULT] if may_read else ()
+    named = limits.HTTP_PAGE_DEFAULT if may_read else 0
     return Answer(
         bodies.Drained(
             applied=delivery.complete,
-            removed=removed,
+            removed=removal is not None,
+            stays_disabled=target.lease is None if removal is None else removal.stays_disabled,
             epoch=delivery.position.epoch,
             revision=delivery.position.revision,
             subscribers=delivery.subscribers,
-            lacking=[_subscriber(each) for each in lacking],
+            lacking=[_subscriber(each) for each in delivery.lacking[:named]],
             lacking_total=delivery.lacking_total,
+            rejected=[_subscriber(each) for each in delivery.rejected[:named]],
+            rejected_total=delivery.rejected_total,
             silent_total=delivery.silent_total,
             unconfirmed_ports=list(delivery.unconfirmed_ports),
             unreachable_nodes=list(delivery.unanswered),
@@ -106,11 +111,11 @@ async def drain_via_cluster_client(
     timeout_ms: int,
     *,
     deregister: bool,
-) -> tuple[Delivery, bool]:
+) -> tuple[Delivery, native_pb2.DeregisterResponse | None]:
     """Take an instance out of service and wait for subscribers to apply that change.
 
-    Return the delivery report and whether the instance was removed. It is removed only with
-    `deregister`, and only if the delivery is complete. Raises OverloadedError, before changing
+    Return the delivery report, and the response if the instance was removed. It is removed only
+    with `deregister`, and only if the delivery is complete. Raises OverloadedError, before changing
     anything, if too many drains are in progress for the quota of `caller`.
     """
     key = target.key

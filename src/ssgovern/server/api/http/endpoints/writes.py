@@ -281,5 +281,11 @@ async def deregister(context: ApiContext, request: ApiRequest) -> Answer:
         if target.must_exist and not answer.removed:
             raise no_such_instance(target.key, target.id)
     return Answer(
-        bodies.Deregistered(removed=answer.removed, epoch=answer.epoch, revision=answer.revision)
+        bodies.Deregistered(
+            removed=answer.removed,
+            epoch=answer.epoch,
+            revision=answer.revision,
+            may_return=answer.may_return,
+            stays_disabled=answer.stays_disabled,
+        )
     )
