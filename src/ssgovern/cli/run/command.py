@@ -220,10 +220,10 @@ async def run(
     )
 
     def on_written() -> None:
-        if signal_name is not None:
-            program.send_signal(signal.Signals[f"SIG{signal_name}"])
+        program.send_signal(signal.Signals[f"SIG{signal_name}"])
 
-    items = ConfigFiles(registry, target.group_name, files, announce, on_written)
+    signalling = on_written if signal_name else None
+    items = ConfigFiles(registry, target.group_name, files, announce, signalling)
     sources = LogSources(output, log_files, log_encoding)
     reporter = ProgramReporter(registry, service, port, place, command, sources, announce)
     # The reporter is left last, so that its last report does not delay the deregistration.

@@ -50,6 +50,7 @@ class KeyCopy:
         """Start following, and wait for the first complete copy. Raises UnavailableError."""
         topic = await self._cache.open(self._group)
         if topic is not self._topic:
+            self._cache.note_reader(topic)
             self._topic, self.versions, self.held = topic, {}, {}
             for copy in topic.copies():
                 self._update(copy.key, copy.messages(), [])

@@ -89,10 +89,15 @@ async def serving(
             for name in config.protocols
         }
         node.protocol_responses = {name: each.responses for name, each in contexts.items()}
-        node.push.applied.unconfirmed_ports = services.ports_of
+        node.push.applied.unconfirmed_ports = partial(_reading_ports, services, items)
         node.push.applied.foreign_followers = partial(_followers, contexts.values())
         node.access.uses.of_ports = partial(_token_users, config.node.id, contexts.values())
         yield contexts
+
+
+def _reading_ports(services: ServiceCache, items: ItemCache, topic: ServiceKey) -> list[str]:
+    capability, group = split_group(topic.group)
+    return (items if capability else services).ports_of(topic._replace(group=group))
 
 
 async def _until_shards_answer(node: Node) -> None:
@@ -200,7 +205,7 @@ def _context(
             has_plain_beside_tls=tls is not None and tls.accepts_plain,
         ),
         services.for_port(name),
-        items,
+        items.for_port(name),
         InstanceWriter(
             name, registrar_of(backend), services, node.access, node.audit, node.port_loads.hold
         ),

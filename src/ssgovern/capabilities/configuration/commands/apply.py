@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from importlib.util import find_spec
@@ -21,7 +22,11 @@ from ssgovern.capabilities.configuration.commands.text import (
     hiding_secrets,
     read_text,
 )
-from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
+from ssgovern.capabilities.configuration.commands.waiting import (
+    NotApprovedError,
+    wait_for_approval,
+    wait_for_programs,
+)
 from ssgovern.capabilities.configuration.commands.warnings import (
     strict_options,
 )
@@ -133,7 +138,8 @@ def wanted_of(files: Mapping[str, str], secrets: Sequence[str] = ()) -> dict[str
     "wait_s",
     type=click.FloatRange(min=0.0),
     metavar="SECONDS",
-    help="Wait this long per item for subscribers to apply it; exit code 1 on timeout.",
+    help="Wait this long for approvals, and then this long per item until every program uses it."
+    " Exit code 1 if a change is refused or rejected, or on timeout.",
 )
 @strict_options
 @encoding_option
@@ -177,10 +183,16 @@ async def apply(
         code = sync.report()
         if dry_run or wait_s is None:
             return code
-        published = [each.name for _, each in sync.done if each.wanted is not None]
-        for name in published:
-            if (group, name) in sync.proposed:
-                continue
+        # Unchanged items count too, or a failed pipeline would pass when it is run again.
+        awaited, deadline_s = dict.fromkeys(files), asyncio.get_running_loop().time() + wait_s
+        for (_, name), proposal in sync.proposed.items():
+            try:
+                await wait_for_approval(configuration, name, group, proposal, deadline_s)
+            except NotApprovedError as error:
+                click.echo(error.message, err=True)
+                awaited.pop(name, None)
+                code = EXIT_FAILED
+        for name in awaited:
             delivery = await wait_for_programs(registry, name, group, wait_s)
             if not delivery.complete:
                 click.echo(f"{visible(name)}: {missing(delivery)}", err=True)

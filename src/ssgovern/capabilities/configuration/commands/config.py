@@ -37,7 +37,7 @@ from ssgovern.capabilities.configuration.commands.text import (
     show_side_by_side,
 )
 from ssgovern.capabilities.configuration.commands.transfer import copy, export_items, import_items
-from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
+from ssgovern.capabilities.configuration.commands.waiting import finish_wait, wait_option
 from ssgovern.capabilities.configuration.commands.warnings import (
     check_strictly,
     print_review,
@@ -52,17 +52,13 @@ from ssgovern.cli.options import Target, client_command, pairs
 from ssgovern.cli.output import (
     Cell,
     bytes_text,
-    counted,
     print_json,
     print_table,
     toned,
     visible,
 )
 from ssgovern.cli.services.drain import (
-    missing,
-    print_unconfirmed,
     show_subscribers,
-    warn_of_dead_nodes,
 )
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
 from ssgovern.sdk.client.registry import Registry
@@ -203,13 +199,7 @@ def audience_of(
     help="Store it encrypted; reading requires config-read-secret.  [default: unchanged]",
 )
 @audience_options
-@click.option(
-    "--wait",
-    "wait_s",
-    type=click.FloatRange(min=0.0),
-    metavar="SECONDS",
-    help="Wait until every subscriber has applied it; exit code 1 on timeout.",
-)
+@wait_option
 @click.option("--force", is_flag=True, help="Publish a schema even if its item does not match it.")
 @click.option(
     "--dry-run", is_flag=True, help="Check it and show the warnings, but publish nothing."
@@ -295,32 +285,7 @@ async def publish(
                 " no further version, and cannot read the item when they restart.",
                 err=True,
             )
-        return (
-            EXIT_OK
-            if wait_s is None or not version.version
-            else await _wait(target, registry, name, wait_s)
-        )
-
-
-async def _wait(target: Target, registry: Registry, name: str, wait_s: float) -> int:
-    on_progress = None if target.json else print_unconfirmed
-    delivery = await wait_for_programs(registry, name, target.group_name, wait_s, on_progress)
-    if not delivery.complete:
-        click.echo(f"Not every program has it: {missing(delivery)}.", err=True)
-        return EXIT_FAILED
-    warn_of_dead_nodes(registry)
-    if not delivery.subscribers:
-        place = f"{name} in {target.namespace}/{target.group_name}"
-        click.echo(
-            f"warning: no running program follows {place}: check these names."
-            " Consul and ZooKeeper clients are not counted, nor are Spring Cloud Config clients"
-            " without the starter",
-            err=True,
-        )
-    if not target.json:
-        count = delivery.subscribers
-        click.echo(f"{counted(count, 'program')} {'has' if count == 1 else 'have'} it")
-    return EXIT_OK
+        return await finish_wait(target, registry, name, version, wait_s)
 
 
 @config.command()
@@ -493,16 +458,19 @@ async def diff(target: Target, name: str, older: int, newer: int | None, side_by
 @click.argument("name")
 @click.argument("version", type=click.IntRange(min=1))
 @click.option("-c", "--comment", default="", help="Comment for the history.")
+@wait_option
 @client_command
-async def restore(target: Target, name: str, version: int, comment: str) -> int:
+async def restore(
+    target: Target, name: str, version: int, comment: str, wait_s: float | None
+) -> int:
     """Publish an earlier VERSION again, even of a deleted item."""
     async with connected(target) as registry:
         before = await _present(registry, target, name)
         restored = await registry.configuration.restore(
             name, version, group=target.group_name, comment=comment
         )
-    print_published(target, name, restored, before)
-    return EXIT_OK
+        print_published(target, name, restored, before)
+        return await finish_wait(target, registry, name, restored, wait_s)
 
 
 @config.command()

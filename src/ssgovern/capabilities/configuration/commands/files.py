@@ -1,7 +1,7 @@
 """Mirrors configuration items to local files.
 
 Invariants: a file is written only if its content changes, and keeps its owner, mode and links; the
-existing file stays while no node is reachable.
+existing file stays while no node is reachable; a version is confirmed only once its file has it.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from typing import IO, NamedTuple, Self
 
 import click
 
+from ssgovern.capabilities.configuration.commands.confirming import Confirmations
 from ssgovern.errors import NotFoundError, SsGovernError, UnavailableError
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.config import Config
@@ -141,11 +142,11 @@ class ConfigFiles:
         group: str,
         files: Sequence[ConfigFile],
         tell: Callable[[str], None],
-        on_written: Callable[[], None],
+        on_written: Callable[[], None] | None,
     ) -> None:
         """Set up the files that mirror the items.
 
-        `on_written` is called when files are updated, but not when they are first written.
+        `on_written` signals the program after an update of a file, but not after its first write.
         """
         self._registry = registry
         self._group = group
@@ -190,19 +191,24 @@ class ConfigFiles:
             await asyncio.sleep(_AGAIN_S)
             with suppress(SsGovernError):
                 config = await self._open(file)
+        lacking = "" if self._on_written else "--config-signal"
+        confirmations = Confirmations(self._registry, self._group, lacking)
+        confirmations.add_item(config)
         reported = ""
         while True:
             try:
-                if self._write(file, config):
+                if self._write(file, config) and self._on_written:
                     self._on_written()
             except OSError as error:
                 fault = unwritable(file.path, error)
                 if fault != reported:
                     self._tell(f"{fault}; retrying")
                 reported = fault
+                confirmations.settle(confirmations.contents(), fault)
                 await asyncio.sleep(_AGAIN_S)
             else:
                 reported = ""
+                confirmations.settle(confirmations.contents())
                 await config.changed()
 
     def _write(self, file: ConfigFile, config: Config[bytes]) -> bool:

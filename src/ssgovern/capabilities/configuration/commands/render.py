@@ -2,7 +2,7 @@
 
 For programs such as nginx that only read files. Invariants: the last good file stays while
 rendering or the check fails; every write is followed by a successful reload, even across restarts;
-no published value ends the command.
+no published value ends the command; a change is confirmed to the nodes only after the reload.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from ssgovern.capabilities.configuration.commands.confirming import Confirmations
 from ssgovern.capabilities.configuration.commands.files import item_warnings, unwritable, write_file
 from ssgovern.cli.connection import ConnectionReport, connected
 from ssgovern.cli.exits import EXIT_OK
@@ -46,7 +47,8 @@ A template (Jinja) reads items and services, and is rendered again when they cha
   {% for each in service("payments") %}server {{ each.address }};{% endfor %}
   workers {{ config("shop.yaml").workers }};    text("banner.txt") is the text of an item
 service() returns the available instances. After a failure, the last good file stays and
-the command retries; with --once it exits with an error.
+the command retries; with --once it exits with an error. `config publish --wait` and `drain`
+succeed only once the file is written, checked and reloaded.
 """
 
 _SETTLE_S = 0.2
@@ -68,13 +70,14 @@ class _MissingError(Exception):
 class Sources:
     """Subscriptions to the items and services that a template has read."""
 
-    def __init__(self, registry: Registry, group: str) -> None:
+    def __init__(self, registry: Registry, group: str, *, reloads: bool = True) -> None:
         self._registry = registry
         self._group = group
         self._items: dict[tuple[str, str], Config[Any]] = {}
         self._services: dict[str, Subscription] = {}
         self._followers: dict[str, asyncio.Task[None]] = {}
         self.changed = asyncio.Event()
+        self.confirmations = Confirmations(registry, group, "" if reloads else "--reload")
 
     def config(self, name: str) -> Any:
         """Return a copy of an item's parsed value, because a template may modify it."""
@@ -140,11 +143,13 @@ class Sources:
         if kind == "service":
             subscription = self._registry.subscribe(name, group=self._group)
             await subscription.open()
+            self.confirmations.add_service(name)
             self._services[name] = subscription
             self._followers[name] = asyncio.create_task(self._watch(name, subscription))
             return
         model = str if kind == "text" else Unconverted
         item = await self._registry.config(name, model, group=self._group, default=_ABSENT)
+        self.confirmations.add_item(item)
         item.on_change(lambda _old, _new: self.changed.set())
         self._items[kind, name] = item
 
@@ -295,19 +300,39 @@ async def render(
         raise click.ClickException(f"there is no folder {out.parent}")
     output = Output(out, check, reload, timeout_s)
     connection = ConnectionReport("the file stays as it is", _log)
-    async with connected(target, connection.on_state_change) as registry:
-        sources = Sources(registry, target.group_name)
+    name = "ss-govern config render"
+    async with connected(target, connection.on_state_change, name=name) as registry:
+        sources = Sources(registry, target.group_name, reloads=reload is not None)
         with closing(sources), connection.while_needed(), item_warnings(_log):
             if not once:
                 return await until_stopped(_keep_rendered(sources, loaded, output))
-            await _update(sources, loaded, output)
+            content = await sources.render(loaded)
+            await asyncio.to_thread(output.write, content, secret=sources.have_secret)
             await asyncio.to_thread(output.maybe_reload)
             return EXIT_OK
 
 
-async def _update(sources: Sources, template: Template, output: Output) -> None:
-    content = await sources.render(template)
-    await asyncio.to_thread(output.write, content, secret=sources.have_secret)
+async def _update(sources: Sources, template: Template, output: Output) -> list[str]:
+    """Render, write and reload, and report the outcome to the nodes. Return the faults."""
+    faults, failed = [], "its template cannot be rendered"
+    try:
+        try:
+            content = await sources.render(template)
+        finally:
+            contents = sources.confirmations.contents()
+        failed = "its file failed the check or cannot be written"
+        await asyncio.to_thread(output.write, content, secret=sources.have_secret)
+        failed = ""
+    except (SsGovernError, click.ClickException) as error:
+        faults.append(f"the file stays as it is: {error.message}")
+    try:
+        await asyncio.to_thread(output.maybe_reload)
+    except click.ClickException as error:
+        faults.append(f"{error.message}: retrying until it succeeds")
+        failed = failed or "its reload command failed"
+    # The details stay in the log, because a command or an error may quote a secret.
+    sources.confirmations.settle(contents, failed and f"{failed}; see the log of `config render`")
+    return faults
 
 
 async def _keep_rendered(sources: Sources, template: Template, output: Output) -> None:
@@ -316,15 +341,7 @@ async def _keep_rendered(sources: Sources, template: Template, output: Output) -
     reported: list[str] = []
     while True:
         sources.changed.clear()
-        faults = []
-        try:
-            await _update(sources, template, output)
-        except (SsGovernError, click.ClickException) as error:
-            faults.append(f"the file stays as it is: {error.message}")
-        try:
-            await asyncio.to_thread(output.maybe_reload)
-        except click.ClickException as error:
-            faults.append(f"{error.message}: retrying until it succeeds")
+        faults = await _update(sources, template, output)
         for fault in faults:
             if fault not in reported:
                 _log(fault)

@@ -1,4 +1,4 @@
-"""`--wait`: waits until the programs that follow an item have its present version.
+"""`--wait`: waits until a change is approved, and the programs that follow its item have it.
 
 A delivery covers the SDK's clients and the nodes. A node confirms before its Nacos clients have
 read the version, so these are looked up among the item's followers afterwards.
@@ -7,15 +7,107 @@ read the version, so these are looked up among the item's followers afterwards.
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
 from dataclasses import replace
 
-from ssgovern.cli.services.drain import print_warnings
+import click
+
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.options import Target
+from ssgovern.cli.output import counted, visible
+from ssgovern.cli.services.drain import (
+    missing,
+    print_unconfirmed,
+    print_warnings,
+    warn_of_dead_nodes,
+)
+from ssgovern.errors import DeadlineExceededError, NotFoundError, UnavailableError
 from ssgovern.sdk.client.operating.delivery import ANSWER_S, OnDelivery
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.configuration import Configuration
+from ssgovern.sdk.configuration.values import ConfigVersion
 
 _PAUSE_S = 0.25
 _PROGRESS_S = 1.0
+_DECISION_PAUSE_S = 0.5
+_UNCOUNTED = {
+    "consul": "Consul's clients",
+    "spring-config": "Spring Cloud Config's clients without the starter",
+    "zookeeper": "ZooKeeper's clients",
+}
+"""The clients of each port that read items, and do not confirm them."""
+
+wait_option = click.option(
+    "--wait",
+    "wait_s",
+    type=click.FloatRange(min=0.0),
+    metavar="SECONDS",
+    help="Wait until it is approved, if it must be, and every program uses it. Exit code 1 if it"
+    " is refused or rejected, or on timeout.",
+)
+
+
+class NotApprovedError(click.ClickException):
+    """A proposal was not published within the wait."""
+
+
+async def wait_for_approval(
+    items: Configuration, name: str, group: str, proposal: int, deadline_s: float
+) -> ConfigVersion:
+    """Return the version that a proposal became, by a time of the loop. Raises NotApprovedError."""
+    loop, subject = asyncio.get_running_loop(), f"proposal {proposal} of {visible(name)}"
+    click.echo(f"waiting: {subject} needs approval", err=True)
+    while True:
+        # A person takes longer than a node's restart, so an outage does not end the wait.
+        with suppress(UnavailableError, DeadlineExceededError):
+            try:
+                await items.proposal(name, proposal, group=group, masked=True)
+            except NotFoundError:
+                break
+        if (left_s := deadline_s - loop.time()) <= 0:
+            raise NotApprovedError(
+                f"{subject} is still waiting for approval. It stays pending, and takes effect if"
+                " somebody approves it later"
+            )
+        await asyncio.sleep(min(left_s, _DECISION_PAUSE_S))
+    # If the proposal was for a new item and is refused, there is no history.
+    with suppress(NotFoundError):
+        for each in await items.history(name, group=group):
+            if each.proposal == proposal:
+                click.echo(f"{subject} was approved, as version {each.version}", err=True)
+                return each
+    raise NotApprovedError(f"{subject} was refused, withdrawn or replaced")
+
+
+async def finish_wait(
+    target: Target, registry: Registry, name: str, version: ConfigVersion, wait_s: float | None
+) -> int:
+    """Wait for one item's new version if asked to, print the result, and return the exit code."""
+    if wait_s is None:
+        return EXIT_OK
+    loop, group = asyncio.get_running_loop(), target.group_name
+    if not version.version:
+        deadline_s = loop.time() + wait_s
+        await wait_for_approval(registry.configuration, name, group, version.proposal, deadline_s)
+        wait_s = max(deadline_s - loop.time(), ANSWER_S)
+    on_progress = None if target.json else print_unconfirmed
+    delivery = await wait_for_programs(registry, name, group, wait_s, on_progress)
+    if not delivery.complete:
+        click.echo(f"Not every program has it: {missing(delivery)}.", err=True)
+        return EXIT_FAILED
+    warn_of_dead_nodes(registry)
+    if not delivery.subscribers:
+        click.echo(
+            f"warning: no running program follows {name} in {target.namespace}/{group}: check"
+            " these names. Consul and ZooKeeper clients are not counted, nor are Spring Cloud"
+            " Config clients without the starter",
+            err=True,
+        )
+    if not target.json:
+        count = delivery.subscribers
+        click.echo(f"{counted(count, 'program')} {'has' if count == 1 else 'have'} it")
+    return EXIT_OK
 
 
 async def wait_for_programs(
@@ -46,6 +138,12 @@ async def wait_for_programs(
         )
         if delivery.complete or loop.time() + _PAUSE_S >= deadline_s:
             print_warnings(name, programs)
+            if ports := [_UNCOUNTED[e] for e in found.unconfirmed_ports if e in _UNCOUNTED]:
+                click.echo(
+                    f"warning: {visible(name)}: {' and '.join(ports)} may follow it too. They"
+                    " cannot confirm a version, and are not counted",
+                    err=True,
+                )
             # Only now, because a Spring application's rejection may be that of an earlier version
             # until its refresh has finished.
             rejected = tuple(each for each in lacking if each.rejection)

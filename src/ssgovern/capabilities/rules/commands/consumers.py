@@ -9,7 +9,7 @@ from typing import ParamSpec, TypeVar
 
 import click
 
-from ssgovern.capabilities.rules.commands.results import change_options
+from ssgovern.capabilities.rules.commands.results import RuleChange, change_options, unapproved
 from ssgovern.capabilities.rules.consumers import (
     KEY_BYTES,
     ConsumerEdit,
@@ -151,8 +151,12 @@ async def _run(
             place = f"-n {target.namespace} -g {target.group_name}"
             command = f"ss-govern config approve {name.item} {version.proposal} {place}"
             click.echo(visible(f"Not in force until somebody else runs `{command}`."), err=True)
-            return EXIT_OK if wait_s is None else EXIT_FAILED
-        if not target.json:
+            if wait_s is None:
+                return EXIT_OK
+            if failures := await unapproved(store, [RuleChange(name, "change", version)], wait_s):
+                click.echo(failures[name], err=True)
+                return EXIT_FAILED
+        elif not target.json:
             kept = f"; keep the key, whose id is {key_id(digest_of(key))}" if key else ""
             click.echo(visible(f"published {name.title} version {version.version}{kept}"), err=True)
         if wait_s is not None and not (found := await store.wait_applied(name, wait_s)).complete:

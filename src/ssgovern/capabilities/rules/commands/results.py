@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
@@ -10,6 +11,7 @@ from typing import ParamSpec, TypeVar
 import click
 
 from ssgovern.capabilities.configuration.commands.output import audience_text
+from ssgovern.capabilities.configuration.commands.waiting import NotApprovedError, wait_for_approval
 from ssgovern.capabilities.configuration.commands.warnings import (
     print_review,
 )
@@ -50,8 +52,8 @@ def change_options(function: Callable[P, T]) -> Callable[P, T]:
         flag_value=30.0,
         metavar="[SECONDS]",
         help=(
-            "Wait until every client has received the change, and exit with 1 if that takes"
-            " longer than SECONDS (30 by default)."
+            "Wait until the change is approved, if it must be, and every client has received it."
+            " Exit with 1 if that takes longer than SECONDS (30 by default)."
         ),
     )(function)
     return click.option("-c", "--comment", default="", help="Comment for the history.")(function)
@@ -91,6 +93,24 @@ def print_change(target: Target, store: RuleStore, change: RuleChange) -> None:
         click.echo(f"published {title} version {version.version}{to}")
 
 
+async def unapproved(
+    store: RuleStore, changes: Sequence[RuleChange], wait_s: float
+) -> dict[DocumentName, str]:
+    """Wait until the proposed changes are published. Return why some are not."""
+    items, failures = store.registry.configuration, {}
+    deadline_s = asyncio.get_running_loop().time() + wait_s
+    for each in changes:
+        if each.version is not None and not each.version.version:
+            item, group = each.name.item, store.group_of(each.name)
+            try:
+                each.version = await wait_for_approval(
+                    items, item, group, each.version.proposal, deadline_s
+                )
+            except NotApprovedError as error:
+                failures[each.name] = error.message
+    return failures
+
+
 async def finish(
     target: Target,
     store: RuleStore,
@@ -109,10 +129,9 @@ async def finish(
     failures: dict[DocumentName, str] = {}
     deadline_s = time.monotonic() + (wait_s or 0.0)
     if wait_s is not None:
-        pending = [each.name for each in changes if each.version and not each.version.version]
-        failures = dict.fromkeys(pending, "it is waiting for approval")
+        failures = await unapproved(store, changes, wait_s)
         received = 0
-        for name in [*(each.name for each in changes if each.name not in pending), *also]:
+        for name in [*(each.name for each in changes if each.name not in failures), *also]:
             delivery = await store.wait_applied(name, max(1.0, deadline_s - time.monotonic()))
             if not delivery.complete:
                 failures[name] = missing(delivery)
