@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import sys
 import time
@@ -30,7 +31,7 @@ from ssgovern.core.controller.service_roles import (
     least_role,
     words_in,
 )
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.operating.access import AccessAdministration, TokenUses
 from ssgovern.server.health.restores import restore_marks
@@ -50,6 +51,7 @@ admin (all), each for all services. Create others with `roles set`. The actions 
   write     changing any instance          admin     the cluster, access, audit
   config-…  configuration: read, read-secret, publish, approve
 """
+_SESSIONS_PAUSE_S = 0.1
 _SPAN = re.compile(r"([1-9][0-9]{0,5})([smhdw])")
 _SECONDS = {"s": 1, "m": 60, "h": 3_600, "d": 86_400, "w": 604_800}
 
@@ -318,7 +320,8 @@ async def create_token(
 async def revoke_token(target: Target, id_: str, yes: bool) -> int:
     """Revoke a token, given its id or its full value.
 
-    Prints when it was last used. On a terminal, asks for confirmation if sessions still use it.
+    Prints when it was last used. If sessions still use it, asks for confirmation on a terminal, and
+    waits until they have ended.
     """
     id_ = id_.split("_")[1] if id_.startswith("ssg_") else id_
     async with connected(target) as registry:
@@ -335,7 +338,31 @@ async def revoke_token(target: Target, id_: str, yes: bool) -> int:
             if not yes and sys.stdin.isatty() and not click.confirm("Revoke it?", err=True):
                 click.echo("Nothing was done.", err=True)
                 return EXIT_FAILED
-        return print_done(target, await administration.revoke_token(id_))
+        sentence = await administration.revoke_token(id_)
+        left = await _sessions_left(administration, id_, target.timeout_s) if is_used else 0
+    print_done(target, sentence)
+    if left:
+        click.echo(
+            f"But {counted(left, 'session')} of this token did not end in time:"
+            " `ss-govern doctor` shows whether a node lags.",
+            err=True,
+        )
+    return EXIT_FAILED if left else EXIT_OK
+
+
+async def _sessions_left(administration: AccessAdministration, id_: str, wait_s: float) -> int:
+    """Wait until the nodes have ended a revoked token's sessions; return how many remain."""
+    deadline_s = time.monotonic() + wait_s
+    while True:
+        try:
+            use = (await administration.uses()).by_token.get(id_)
+        except SsGovernError as error:
+            # This is usual if the command has revoked its own token.
+            click.echo(f"warning: could not check that its sessions have ended: {error}", err=True)
+            return 0
+        if use is None or not use.sessions or time.monotonic() >= deadline_s:
+            return 0 if use is None else use.sessions
+        await asyncio.sleep(_SESSIONS_PAUSE_S)
 
 
 # --- roles -----------------------------------------------------------------------------------
