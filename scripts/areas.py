@@ -16,9 +16,10 @@ _PORTS = (
     "|stock_"
 )
 AREAS = {
-    "registry": "registry|unit/(server/service|model)/|session|shard_property|leases|scenarios",
+    "registry": "registry|unit/(server/service|model)/|session|shard_property|leases|scenarios"
+    "|claims",
     "checks": "checks",
-    "configuration": "config|followers",
+    "configuration": "config|followers|claims",
     "nacos": f"nacos|tickets|{_PORTS}",
     "eureka": f"eureka|{_PORTS}",
     "consul": f"consul|{_PORTS}",
