@@ -126,6 +126,10 @@ def fill_over_http(token: str | None) -> None:
     }
     send("POST", EUREKA_PORT, "/eureka/apps/USERS", {"instance": info}, token)
     send("PUT", EUREKA_PORT, "/eureka/apps/USERS/e/metadata?tier=gold", None, token)
+    drained = info | {"instanceId": "drained", "app": "DRAINED", "vipAddress": "drained"}
+    send("POST", EUREKA_PORT, "/eureka/apps/DRAINED", {"instance": drained}, token)
+    path = "/api/v1/namespaces/default/services/default/drained/instances/drained/drain"
+    send("POST", PORTS[0] + 1, path, {"deregister": True}, token)
 
 
 def keep(target: Path, nodes: int) -> None:

@@ -61,6 +61,10 @@ async def check_content(registry: ssgovern.Registry, version: str) -> None:
             assert (ttl.state, ttl.output) == (CheckState.WARNING, "slow")
             assert (http.target, http.headers) == (f"http://127.0.0.1:{PORTS[0] + 1}/", {})
             assert (await registry.report_check("checked", "c")).checks[0].output == ""
+        if format_of(version) >= 9:
+            assert not await registry.get("drained")
+            await registry.register("drained", port=80, instance_id="drained")
+            assert [each.enabled for each in await registry.get("drained")] == [False]
         found = {each.id: each for each in await registry.get("orders")}
         assert sorted(found) == ["a", "b"]
         assert {each.weight for each in found.values()} == {50.0}
