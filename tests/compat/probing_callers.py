@@ -114,7 +114,7 @@ async def starter(stage: Stage) -> AsyncIterator[Send]:
     settings = [
         "spring.application.name=web",
         "ssgovern.zone=near",
-        "ssgovern.timeouts-and-retries=true",
+        "ssgovern.mode=full",
     ]
     for number, each in enumerate(stage.services):
         route = f"{routes_of('boot3')}[{number}]"

@@ -79,14 +79,14 @@ _POLICIES = [
 _OUTCOMES = [200, 200, 200, 404, 429, 500, 502, 503, "connect", "refused", "reset", "timeout"]
 
 
-class _SameNumber(Random):
+class SameNumber(Random):
     value = 0.0
 
     def random(self) -> float:
         return self.value
 
 
-class _Request(LazyFacts):
+class VectorRequest(LazyFacts):
     def __init__(self, fields: dict[str, Any]) -> None:
         self.method, self.path, self.ip = fields["method"], fields["path"], fields.get("ip", "")
         self._fields = fields
@@ -176,9 +176,9 @@ def _expected(core: Ruled, case: dict[str, Any]) -> dict[str, Any]:
     context = NO_CONTEXT
     if (served := case["served"]) is not None:
         carried = {name: value for name, value in served["headers"].items() if name in CARRIED}
-        context = core.guard.admit(_Request(served), carried).context
+        context = core.guard.admit(VectorRequest(served), carried).context
     token = CURRENT.set(context)
-    facts = _Request(case["call"])
+    facts = VectorRequest(case["call"])
     call = core.target.begin(facts)
     CURRENT.reset(token)
     if (refusal := call.refusal) is not None:
@@ -204,7 +204,7 @@ def _scene(seed: int) -> dict[str, Any]:
     instances = _instances(rng, rng.choice([12, 12, 8, 3]) if seed != 29 else 0)
     labels = {"version": "w1", "team": "a b"} | ({"zone": "east"} if seed % 3 else {})
     core = Ruled(())
-    core.runtime.rng, core.runtime.zone = _SameNumber(), labels.get("zone", "")
+    core.runtime.rng, core.runtime.zone = SameNumber(), labels.get("zone", "")
     core.runtime.identity = CallerIdentity("web", labels)
     core.guard = ServiceGuard(core.runtime.identity, core.runtime)
     core.list(instances)
@@ -227,8 +227,8 @@ def _scene(seed: int) -> dict[str, Any]:
 def _attempts(core: Ruled, case: dict[str, Any], rng: Random) -> Iterator[dict[str, Any]]:
     core.runtime.rng.value = case["random"]
     served = case["served"]
-    token = CURRENT.set(core.guard.admit(_Request(served), served["headers"]).context)
-    call = core.target.begin(_Request(case["call"]), replayable=case["has_body"])
+    token = CURRENT.set(core.guard.admit(VectorRequest(served), served["headers"]).context)
+    call = core.target.begin(VectorRequest(case["call"]), replayable=case["has_body"])
     CURRENT.reset(token)
     while call.refusal is None:
         # With a body that cannot be sent again, a hook decides whether it is still unread.
@@ -264,7 +264,7 @@ def _retry_scene(seed: int) -> dict[str, Any]:
         for number in range(rng.choice([1, 2, 4]))
     ]
     core = Ruled(instances)
-    core.runtime.rng = _SameNumber()
+    core.runtime.rng = SameNumber()
     core.guard = ServiceGuard(core.runtime.identity, core.runtime)
     core.target.set_rules(rules)
     cases = []

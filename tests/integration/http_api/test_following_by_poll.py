@@ -130,7 +130,7 @@ def test_apply_waits_and_names_what_the_program_cannot_obey(site: Site, http: ht
     assert route["split"] == [{"to": {"version": ["v1"]}, "weight": 1}]
     for kind, rule, named in (
         ("call", "{timeout: 1s}", "it cannot obey timeouts"),
-        ("breaker", "{level: service}", "in Java only Sentinel could enforce this rule"),
+        ("breaker", "{level: service}", "Set ssgovern.mode=full"),
         ("switch", "{name: s, on: true}", "its version does not support switch"),
         ("limit", "{rate: 5/s}", ""),
     ):
@@ -156,6 +156,28 @@ def test_a_program_states_whether_it_obeys_timeouts(site: Site, http: httpx.Clie
         lambda: "RestTemplate" in program.during(site.run, "rules followers timed --json"),
         site.node.said,
     )
+
+
+def test_programs_share_a_limit_through_their_polls(site: Site, http: httpx.Client) -> None:
+    """Only a program in the mode full gets limits, and two of them divide one counter or rate."""
+    site.apply("{kind: limit, service: sold, rules: [{rate: 2/d, shared: true}]}", options="")
+    assert Program(http, "sold").catch_up().known["sold"]["rules"]["limits"] == []
+    programs = [Program(http, "sold", features=["full"]).catch_up() for _ in range(2)]
+    assert programs[0].known["sold"]["rules"]["limits"][0]["rate"]["burst"] == 2
+
+    def share(id_: str, **fields: object) -> httpx.Response:
+        body = {"id": id_, "service": "sold", "side": "caller"} | fields
+        return http.post("following/default/limits", json=body)
+
+    one, other = (each.fields["id"] for each in programs)
+    take = {"counter": "0" * 32, "calls_per_s": 1e-5, "burst": 2}
+    answers = [share(each, takes=[take]).json()["decisions"] for each in (one, other, one)]
+    assert [each["admitted"] for (each,) in answers] == [True, True, False]
+    report = {"limit": "0" * 32, "demand": 1_000_000, "held": 0}
+    grants = [share(each, reports=[report]).json()["grants"] for each in (one, other)]
+    assert [each["holders"] for (each,) in grants] == [1, 2]
+    assert share(one, takes=[take | {"burst": 0}]).status_code == 400
+    assert "no poll of the program" in share("never-polled").text
 
 
 def test_a_fault_of_the_program_reaches_the_publisher(site: Site, http: httpx.Client) -> None:
@@ -208,8 +230,15 @@ def test_tags_outlive_the_node_and_rights_are_judged_by_service(site: Site) -> N
         }
         program.known |= refused
         assert program.poll("500ms") == {}
+        for service, side, status in (
+            ("mine", "caller", 200),
+            ("mine", "callee", 403),
+            ("secret", "caller", 403),
+        ):
+            body = {"id": program.fields["id"], "service": service, "side": side}
+            assert program.http.post("following/default/limits", json=body).status_code == status
     with _http(site) as http:
         assert http.post("following/default", json=program.fields).status_code == 401
     with _http(site, site.env["SS_GOVERN_TOKEN"]) as http:
         audit = http.get("../../audit").text
-    assert audit.count("/following/") == 1, "only the poll without a token is audited"
+    assert audit.count("/following/") == 3, "only the refused requests are audited"

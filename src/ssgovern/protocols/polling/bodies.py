@@ -1,8 +1,8 @@
-"""The parameters and bodies of `pollServices`."""
+"""The parameters and bodies of `pollServices` and `shareLimits`."""
 
 from __future__ import annotations
 
-from typing import ClassVar, Literal
+from typing import Annotated, ClassVar, Literal
 
 from pydantic import Field
 
@@ -15,6 +15,8 @@ SERVICES_MAX = 256
 
 Patterns = list[str]
 Conditions = dict[str, Patterns]
+Digest = Annotated[str, Field(pattern=r"^[0-9a-f]{32}$")]
+_BATCH_MAX = 256
 
 
 class FollowQuery(Query):
@@ -35,7 +37,9 @@ class FollowedAsk(Ask):
     """A service to follow."""
 
     service: Name
-    own: bool = Field(default=False, description="the program's own service: send only its lanes")
+    own: bool = Field(
+        default=False, description="the program's own service: send only its lanes and limits"
+    )
     applied: str = Field(default="", max_length=64, description="the `tag` that its calls obey")
     fault: str = Field(
         default="",
@@ -58,7 +62,8 @@ class FollowAsk(Ask):
         max_length=32,
         description="the kinds of rules that it obeys (lane, switch, route, call), and `timeouts` "
         "and `retries` if it obeys those of a `call` rule. `no-timeouts:CLIENT` and "
-        "`no-retries:CLIENT` name an exception, and `off:SETTING` a setting that turns both on",
+        "`no-retries:CLIENT` name an exception, and `off:SETTING` a setting that turns both on. "
+        "With `full`, it also receives limits, breakers, faults and warm-up, and must obey them",
     )
     services: list[FollowedAsk] = Field(
         default=[], max_length=SERVICES_MAX, description="none: the program stops following"
@@ -75,6 +80,7 @@ class FollowedInstance(Body):
     healthy: bool = Field(description="false: call it only as a last resort")
     zone: str
     labels: dict[str, str] = Field(description="its metadata, `version`, `zone` and `host`")
+    registered_at_ms: int | None = Field(description="for warm-up; only with the feature `full`")
 
 
 class FollowedMatch(Body):
@@ -112,13 +118,80 @@ class FollowedLane(_FollowedRule):
     otherwise: Literal["baseline", "fail"]
 
 
-class FollowedSwitch(_FollowedRule):
-    """A switch that is on, with its answer."""
+class FollowedAnswer(Body):
+    """A response that stands in for that of the service."""
 
-    match: FollowedMatch
     status: int
     headers: dict[str, str]
     body: str = Field(description="Base64")
+
+
+class FollowedSwitch(FollowedAnswer, _FollowedRule):
+    """A switch that is on, with its answer."""
+
+    match: FollowedMatch
+    fallback: str = Field(description="comes before the answer; only with the feature `full`")
+
+
+class FollowedRate(Body):
+    """A number of calls in a period."""
+
+    calls: int
+    per_s: float
+    burst: int
+
+
+class FollowedAdaptive(Body):
+    """The latency that a limit keeps, and the bounds of its concurrency."""
+
+    median_s: float
+    least: int
+    most: int
+
+
+class FollowedLimit(_FollowedRule):
+    """A limit. Exactly one of `rate`, `concurrency` and `adaptive` is set."""
+
+    match: FollowedMatch
+    at: Literal["callee", "caller", "gateway"]
+    by: list[str]
+    rate: FollowedRate | None
+    concurrency: int | None
+    adaptive: FollowedAdaptive | None
+    wait_s: float
+    shared: bool = Field(description="count it with `shareLimits`")
+    alone: Literal["last-share", "open", "closed"]
+    answer: FollowedAnswer
+
+
+class FollowedBreaker(_FollowedRule):
+    """A breaker."""
+
+    match: FollowedMatch
+    level: Literal["instance", "method", "service"]
+    status: list[str] = Field(description="the statuses and classes (5xx) that are failures")
+    errors: list[str]
+    slower_than_s: float | None
+    ratio: float | None
+    of_at_least: int
+    within_s: float
+    in_a_row: int | None
+    open_for_s: float
+    longest_s: float
+    probe_calls: int
+    probe_http: str
+    probe_every_s: float
+    never_more_than: float
+    fallback: str
+    answer: FollowedAnswer | None
+
+
+class FollowedFault(Body):
+    """A fault that a route injects."""
+
+    share: float
+    delay_s: float
+    answer: FollowedAnswer | None
 
 
 class FollowedSide(Body):
@@ -135,6 +208,7 @@ class FollowedRoute(_FollowedRule):
     split: list[FollowedSide]
     sticky: str
     otherwise: Literal["any", "fail"]
+    fault: FollowedFault | None = Field(description="only with the feature `full`")
 
 
 class FollowedRetry(Body):
@@ -152,7 +226,10 @@ class FollowedCall(_FollowedRule):
 
     match: FollowedMatch
     near: Literal["zone", "none"]
-    hash: str = Field(description="the key to balance by; empty: at random by weight")
+    hash: str = Field(description="the key to balance by; empty: see `by`")
+    by: str = Field(description="as in the rule; without the feature `full`, `weighted-random`")
+    spill_calls: float | None = Field(description="calls in flight from which other zones help")
+    warmup_s: float
     timeout_ms: int | None = Field(description="for the whole call, including its retries")
     attempt_timeout_ms: int | None
     retry: FollowedRetry | None
@@ -165,6 +242,9 @@ class FollowedRules(Body):
     switches: list[FollowedSwitch]
     routes: list[FollowedRoute]
     calls: list[FollowedCall]
+    limits: list[FollowedLimit]
+    breakers: list[FollowedBreaker]
+    full: bool = Field(description="whether these are the rules for the feature `full`")
     sent_labels: list[str] = Field(description="the caller's labels to send as `ssg-labels`")
 
 
@@ -183,3 +263,63 @@ class FollowedServices(Body):
     """The services that differ from what the program has applied."""
 
     services: list[FollowedService]
+
+
+class ShareReportAsk(Ask):
+    """A program's demand for a limit that is divided into shares, in millionths of the limit."""
+
+    limit: Digest = Field(description="BLAKE2b of the rule's id")
+    demand: int = Field(ge=0, lt=2**63)
+    held: int = Field(ge=0, lt=2**32, description="its present share")
+    leaves: bool = False
+
+
+class TakeAsk(Ask):
+    """One call under a limit that is counted call by call, with the program's own estimate."""
+
+    counter: Digest = Field(description="BLAKE2b of the call's key, with `limit` as the salt")
+    calls_per_s: float
+    burst: float
+    wait_s: float = 0.0
+    used: float = 0.0
+    asked: float = 0.0
+    share: float = 1.0
+    taken: int = Field(default=0, ge=0, lt=2**32, description="calls admitted without a request")
+
+
+class SharingAsk(Ask):
+    """The requests of a polling program for the shared limits of one service."""
+
+    in_audit: ClassVar[bool] = False
+
+    id: str = Field(min_length=8, max_length=64, description="that of its poll at this node")
+    service: Name
+    side: Literal["callee", "caller"]
+    reports: list[ShareReportAsk] = Field(default=[], max_length=_BATCH_MAX)
+    takes: list[TakeAsk] = Field(default=[], max_length=_BATCH_MAX)
+
+
+class SharedGrant(Body):
+    """A program's share for the next second, in millionths of the limit."""
+
+    share: int
+    due: int = Field(description="the share that it gets once the other holders have less")
+    holders: int = Field(description="0: it has got no share")
+    contended: bool
+    cold: bool
+    recovering: bool
+
+
+class SharedDecision(Body):
+    """The decision on one call, and its counter."""
+
+    admitted: bool
+    used: float
+    asked: float
+
+
+class SharedLimitsAnswer(Body):
+    """The primary's answers, in the order of the requests."""
+
+    grants: list[SharedGrant]
+    decisions: list[SharedDecision]

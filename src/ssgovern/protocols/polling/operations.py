@@ -1,4 +1,4 @@
-"""The HTTP operation for polling programs."""
+"""The HTTP operations for polling programs."""
 
 from __future__ import annotations
 
@@ -8,13 +8,18 @@ from ssgovern.errors import ErrorCode
 from ssgovern.protocols.polling import bodies
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.context import ApiContext
-from ssgovern.server.api.http.operation import FOLLOWING, Handle, Operation
+from ssgovern.server.api.http.operation import FOLLOWING, FORWARDED, Handle, Operation
 from ssgovern.server.api.http.request import ApiRequest
 
 
 async def _follow(context: ApiContext, request: ApiRequest) -> Answer | Stream:
     # Imported at the first request, so that a node starts without the SDK's rules.
     handle: Handle = import_module("ssgovern.protocols.polling.handler").follow
+    return await handle(context, request)
+
+
+async def _share(context: ApiContext, request: ApiRequest) -> Answer | Stream:
+    handle: Handle = import_module("ssgovern.protocols.polling.sharing").share
     return await handle(context, request)
 
 
@@ -31,6 +36,19 @@ OPERATIONS = (
         body=bodies.FollowAsk,
         anywhere=True,
         # A program that calls nobody still follows its own rules.
+        other_action="register",
+        action="read",
+    ),
+    Operation(
+        "shareLimits",
+        f"{FOLLOWING}/limits",
+        "Count a polling program's calls against the limits that it shares with other processes",
+        bodies.SharedLimitsAnswer,
+        _share,
+        errors=FORWARDED,
+        method="POST",
+        body=bodies.SharingAsk,
+        anywhere=True,
         other_action="register",
         action="read",
     ),

@@ -7,7 +7,7 @@ The rules are parsed, ordered and complete with their defaults, so a follower ne
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from hashlib import blake2b
 from typing import Any
 
@@ -15,6 +15,7 @@ from ssgovern.model import Instance
 from ssgovern.protocols.polling import bodies
 from ssgovern.sdk.calls.plans import labels_read_by_callee
 from ssgovern.sdk.client.following.balancer import lacks_only_health
+from ssgovern.sdk.rules.enforcers.starter import FULL, applies_incoming
 from ssgovern.sdk.rules.language import model
 from ssgovern.sdk.rules.language.matching import labels_of
 
@@ -26,21 +27,26 @@ def service_body(
     *,
     own: bool = False,
     problem: str | None = None,
+    features: Collection[str] = (),
 ) -> bodies.FollowedService:
-    """Return a service with its tag, which is a digest of the rest."""
+    """Return a service for a program with these features. Its tag is a digest of the rest."""
+    is_full = FULL in features
+    if own:
+        incoming = (each for each in rules.limits if applies_incoming(each, features))
+        rules = model.RuleSet(lanes=rules.lanes, limits=tuple(incoming))
     body = bodies.FollowedService(
         service=name,
         own=own,
         tag="",
         problem=problem,
-        instances=[_instance(each) for each in instances if lacks_only_health(each)],
-        rules=_rules(model.RuleSet(lanes=rules.lanes) if own else rules),
+        instances=[_instance(each, is_full) for each in instances if lacks_only_health(each)],
+        rules=_rules(rules, is_full),
     )
     tag = blake2b(body.model_dump_json().encode(), digest_size=12).hexdigest()
     return body.model_copy(update={"tag": tag})
 
 
-def _instance(instance: Instance) -> bodies.FollowedInstance:
+def _instance(instance: Instance, is_full: bool) -> bodies.FollowedInstance:
     return bodies.FollowedInstance(
         id=instance.id,
         host=instance.host,
@@ -49,15 +55,19 @@ def _instance(instance: Instance) -> bodies.FollowedInstance:
         healthy=instance.healthy,
         zone=instance.zone,
         labels=dict(sorted(labels_of(instance).items())),
+        registered_at_ms=instance.registered_at_ms if is_full else None,
     )
 
 
-def _rules(rules: model.RuleSet) -> bodies.FollowedRules:
+def _rules(rules: model.RuleSet, is_full: bool) -> bodies.FollowedRules:
     return bodies.FollowedRules(
         lanes=[*map(_lane, rules.lanes)],
-        switches=[*map(_switch, rules.switches)],
-        routes=[*map(_route, rules.routes)],
-        calls=[*map(_call, rules.calls)],
+        switches=[_switch(each, is_full) for each in rules.switches],
+        routes=[_route(each, is_full) for each in rules.routes],
+        calls=[_call(each, is_full) for each in rules.calls],
+        limits=[*map(_limit, rules.limits)] if is_full else [],
+        breakers=[*map(_breaker, rules.breakers)] if is_full else [],
+        full=is_full,
         sent_labels=[*labels_read_by_callee(rules.limits)],
     )
 
@@ -82,18 +92,74 @@ def _lane(rule: model.LaneRule) -> bodies.FollowedLane:
     )
 
 
-def _switch(rule: model.SwitchRule) -> bodies.FollowedSwitch:
-    answer = rule.answer or model.CannedAnswer()
-    return bodies.FollowedSwitch(
-        **_common(rule),
-        match=_match(rule.match),
-        status=answer.status,
-        headers=dict(answer.headers),
-        body=b64encode(answer.body).decode(),
+def _answer(answer: model.CannedAnswer) -> bodies.FollowedAnswer:
+    return bodies.FollowedAnswer(
+        status=answer.status, headers=dict(answer.headers), body=b64encode(answer.body).decode()
     )
 
 
-def _route(rule: model.RouteRule) -> bodies.FollowedRoute:
+def _switch(rule: model.SwitchRule, is_full: bool) -> bodies.FollowedSwitch:
+    return bodies.FollowedSwitch(
+        **_common(rule),
+        **_answer(rule.answer or model.CannedAnswer()).model_dump(),
+        match=_match(rule.match),
+        fallback=rule.fallback if is_full else "",
+    )
+
+
+def _limit(rule: model.LimitRule) -> bodies.FollowedLimit:
+    rate = adaptive = None
+    if rule.rate is not None:
+        calls, per_s = rule.rate
+        rate = bodies.FollowedRate(calls=calls, per_s=per_s, burst=rule.burst or max(1, calls))
+    if (policy := rule.adaptive) is not None:
+        adaptive = bodies.FollowedAdaptive(
+            median_s=policy.median_s, least=policy.least, most=policy.most
+        )
+    return bodies.FollowedLimit(
+        **_common(rule),
+        match=_match(rule.match),
+        at=rule.at,
+        by=[*rule.by],
+        rate=rate,
+        concurrency=rule.concurrency,
+        adaptive=adaptive,
+        wait_s=rule.wait_s,
+        shared=rule.shared,
+        alone=rule.alone,
+        answer=_answer(rule.answer),
+    )
+
+
+def _breaker(rule: model.BreakerRule) -> bodies.FollowedBreaker:
+    return bodies.FollowedBreaker(
+        **_common(rule),
+        match=_match(rule.match),
+        level=rule.level,
+        status=[*rule.failure.status],
+        errors=[*rule.failure.errors],
+        slower_than_s=rule.failure.slower_than_s,
+        ratio=rule.open_when.ratio,
+        of_at_least=rule.open_when.of_at_least,
+        within_s=rule.open_when.within_s,
+        in_a_row=rule.open_when.in_a_row,
+        open_for_s=rule.open_for_s,
+        longest_s=rule.longest_s,
+        probe_calls=rule.probe.calls,
+        probe_http=rule.probe.http,
+        probe_every_s=rule.probe.every_s,
+        never_more_than=rule.never_more_than,
+        fallback=rule.fallback,
+        answer=_answer(rule.answer) if rule.answer else None,
+    )
+
+
+def _fault(fault: model.InjectedFault) -> bodies.FollowedFault:
+    answer = _answer(fault.answer) if fault.answer else None
+    return bodies.FollowedFault(share=fault.share, delay_s=fault.delay_s, answer=answer)
+
+
+def _route(rule: model.RouteRule, is_full: bool) -> bodies.FollowedRoute:
     sides = rule.split or [model.SplitSide(to=rule.to, weight=1)]
     return bodies.FollowedRoute(
         **_common(rule),
@@ -101,17 +167,22 @@ def _route(rule: model.RouteRule) -> bodies.FollowedRoute:
         split=[bodies.FollowedSide(to=_conditions(each.to), weight=each.weight) for each in sides],
         sticky=rule.sticky,
         otherwise=rule.otherwise,
+        fault=_fault(rule.fault) if is_full and rule.fault else None,
     )
 
 
-def _call(rule: model.CallRule) -> bodies.FollowedCall:
+def _call(rule: model.CallRule, is_full: bool) -> bodies.FollowedCall:
     balance = rule.balance or model.BalancePolicy()
     key = balance.key if balance.by == "hash" else ""
+    connections = rule.connections or model.ConnectionPolicy()
     return bodies.FollowedCall(
         **_common(rule),
         match=_match(rule.match),
         near=balance.near,
         hash=key,
+        by=balance.by if is_full else "weighted-random",
+        spill_calls=balance.spill_at * connections.max if is_full else None,
+        warmup_s=balance.warmup_s if is_full else 0.0,
         timeout_ms=_timeout_ms(rule.timeout_s),
         attempt_timeout_ms=_timeout_ms(rule.attempt_timeout_s),
         retry=None if rule.retry is None else _retry(rule.retry),

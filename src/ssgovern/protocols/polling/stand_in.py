@@ -38,8 +38,11 @@ ABSENT_S = limits.HTTP_FOLLOWED_MS / 1000.0
 class _Followed:
     """One service of the program."""
 
-    def __init__(self, source: ServiceSource, task: asyncio.Task[None], *, own: bool) -> None:
+    def __init__(
+        self, source: ServiceSource, task: asyncio.Task[None], features: Sequence[str], *, own: bool
+    ) -> None:
         self.task = task
+        self._features = features
         self._source = source
         self._own = own
         self._rendered: tuple[ServiceState, bodies.FollowedService] | None = None
@@ -57,7 +60,9 @@ class _Followed:
             # After a restore, the program's own list is better than the cluster's.
             return None
         if last is None or state.rules is not last[0].rules or state.listed is not last[0].listed:
-            body = service_body(asked.service, state.rules, state.listed, own=self._own)
+            body = service_body(
+                asked.service, state.rules, state.listed, own=self._own, features=self._features
+            )
             last = self._rendered = state, body
             self._is_confirmed = False
         if last[1].tag != asked.applied:
@@ -91,6 +96,8 @@ class StandIn:
             lambda text: _logger.warning("%r: %r", program.name, text),
             AudienceIdentity(host, (program.name,), labels.get("zone", ""), labels),
         )
+        self.registry = registry
+        """Its session holds the program's shares of limits."""
         self.features = program.features
         self.is_over = False
         self._name = program.name
@@ -136,7 +143,7 @@ class StandIn:
             form: SourceForm = "own" if own else "callee"
             source = ServiceSource(self._context, service, form, self._wake_poll)
             self._followed[service, own] = _Followed(
-                source, tasks.create_task(source.run()), own=own
+                source, tasks.create_task(source.run()), self.features, own=own
             )
 
     def _wake_poll(self) -> None:

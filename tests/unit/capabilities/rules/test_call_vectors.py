@@ -7,20 +7,22 @@ import json
 from pathlib import Path
 
 import pytest
-from support.call_vectors import text_of_vectors
+from support import call_vectors, guard_vectors
 
 from ssgovern.protocols.polling import bodies
 from ssgovern.sdk.rules.language.model import Match
 
 FILE = Path(__file__).parents[3] / "vectors" / "calls.json"
+GUARDS = FILE.with_name("guards.json")
 
 
-def test_the_file_is_what_the_core_decides(request: pytest.FixtureRequest) -> None:
+@pytest.mark.parametrize("file", [FILE, GUARDS], ids=lambda each: each.stem)
+def test_the_file_is_what_the_core_decides(request: pytest.FixtureRequest, file: Path) -> None:
     """After a change of the core, run this with `--rewrite`, then `mvn test` in java/."""
-    text = text_of_vectors()
+    text = (call_vectors if file == FILE else guard_vectors).text_of_vectors()
     if request.config.getoption("--rewrite"):
-        FILE.write_text(text, encoding="utf-8")
-    assert FILE.read_text(encoding="utf-8").splitlines() == text.splitlines()
+        file.write_text(text, encoding="utf-8")
+    assert file.read_text(encoding="utf-8").splitlines() == text.splitlines()
 
 
 def test_the_file_has_every_field_and_outcome() -> None:
@@ -32,11 +34,17 @@ def test_the_file_has_every_field_and_outcome() -> None:
         "switches": bodies.FollowedSwitch,
         "routes": bodies.FollowedRoute,
         "calls": bodies.FollowedCall,
+        "limits": bodies.FollowedLimit,
+        "breakers": bodies.FollowedBreaker,
     }
+    lists = [each["steps"][0] for each in json.loads(GUARDS.read_text(encoding="utf-8"))["guards"]]
+    # All kinds end in the same way. Real processes test shared limits and HTTP probes.
+    untested = {"calls": {"until_ms"}, "limits": {"until_ms", "shared"}}
+    untested["breakers"] = {"until_ms", "probe_http"}
     for kind, body in kinds.items():
-        rules = [rule for scene in scenes for rule in scene["service"]["rules"][kind]]
+        rules = [rule for scene in scenes + lists for rule in scene["service"]["rules"][kind]]
         used = {name for rule in rules for name, value in rule.items() if value}
-        assert {*body.model_fields} - used <= ({"until_ms"} if kind == "calls" else set()), kind
+        assert {*body.model_fields} - used <= untested.get(kind, set()), kind
     marks = ['"caller":[', '"label:', '"method":[', '"path":[', '"rpc":[', '"header:', '"query:']
     marks += ['"cookie:', '"ip":["', '"lane":[', '"any":[{', '"none":[{']
     assert len(marks) == len(dataclasses.fields(Match)), "send a new condition, or name it as a gap"
@@ -54,3 +62,12 @@ def test_each_kind_of_failure_is_both_retried_and_final() -> None:
     for outcome in ("connect", "refused", "reset", "timeout", 429, 500, 502, 503):
         found = {each["pause_ms"] is None for each in attempts if each["outcome"] == outcome}
         assert found == {True, False}, outcome
+
+
+def test_the_guards_meet_every_state() -> None:
+    """Otherwise Java could pass without ever refusing or delaying a call."""
+    scenes = json.loads(GUARDS.read_text(encoding="utf-8"))["guards"]
+    states = {step.get("state", "") for scene in scenes for step in scene["steps"]}
+    assert {each.split()[0] for each in states if " " in each} >= {"to", "waits", "pauses"}
+    kinds = {each.split("|")[1] for each in states if each.startswith("refused")}
+    assert kinds >= {"switch", "limit", "breaker", "fault", "deadline"}

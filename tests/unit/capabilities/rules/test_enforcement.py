@@ -412,3 +412,77 @@ def test_a_lane_says_where_it_ends_at_dubbo(starter: str, stated: list[str], cau
         reports={lane.title: {follower.session_id: follower}},
     )
     assert [each.cause for each in process_statuses(lane.rules[0], lane, evidence)] == [cause]
+
+
+_FULL = (*KINDS, "timeouts", "retries", "full", "serves-http")
+_BREAKER = "breaker", "{level: service, longest: 5s}"
+_OF_DUBBO = replace(B, metadata={"dubbo.endpoints": "[]"})
+
+
+def starter(name: str, *stated: str) -> Subscriber:
+    return client(f"{name} (Spring)", features=reported_by_poller(stated, serves=name))
+
+
+@pytest.mark.parametrize(
+    ("rule", "stated", "expected"),
+    [
+        (_BREAKER, _FULL, "enforced"),
+        (_BREAKER, KINDS, "not-enforced basic-mode"),
+        (("call", "{balance: {warmup: 1m}}"), _FULL, "enforced"),
+        (("route", "{fault: {delay: 1s}}"), KINDS, "not-enforced basic-mode"),
+        (("route", "{mirror: {to: {version: b}}}"), _FULL, "not-enforced unsupported"),
+        (_BREAKER, (*_FULL, "beside:DiscoveryClient:orders"), "partly-enforced unguarded-client"),
+        (_BREAKER, (*_FULL, "beside:LoadBalancerClient:*"), "partly-enforced unguarded-client"),
+        (_BREAKER, (*_FULL, "beside:DiscoveryClient:other"), "enforced"),
+        (("route", "{to: {version: b}}"), (*_FULL, "beside:LoadBalancerClient:*"), "enforced"),
+        (
+            ("breaker", "{fallback: f}"),
+            (*_FULL, "no-fallback:f"),
+            "partly-enforced no-fallback-bean",
+        ),
+        (("limit", "{at: gateway, rate: 1/s}"), _FULL, "unknown no-gateway"),
+        (("limit", "{at: gateway, rate: 1/s}"), (*_FULL, "spring-gateway"), "enforced"),
+    ],
+)
+def test_a_starter_enforces_a_rule_only_with_all_its_clients(
+    rule: tuple[str, str], stated: tuple[str, ...], expected: str
+) -> None:
+    """The status names the setting or the client that is in the way."""
+    assert outcome(*rule, callers=[starter("web", *stated)]) == expected
+
+
+def test_sentinel_does_not_stand_for_a_second_client() -> None:
+    """Regression: a gateway's breaker was enforced, although its WebClient passed it."""
+    given = {"readers": {"web-degrade-rules": [reader()]}, "resources": {"web": {"orders": 0}}}
+    assert outcome(*_BREAKER, callers=[starter("web", *KINDS)], **given) == "enforced"
+    both = starter("web", *KINDS, "beside:Gateway+WebClient:orders")
+    assert outcome(*_BREAKER, callers=[both], **given) == "partly-enforced sentinel-clients"
+
+
+def test_each_instance_needs_the_mode_or_sentinel() -> None:
+    """An upgraded instance stands for no other, and a gRPC limit stays with Sentinel."""
+    new, old = starter("orders", *_FULL, "serves:10.0.0.1:80"), starter("orders", *KINDS)
+    assert outcome(*PATH_LIMIT, followers=[new]) == "enforced"
+    mixed = {"instances": [A, B], "followers": [new, replace(old, session_id="old")]}
+    assert outcome(*PATH_LIMIT, **mixed) == "partly-enforced basic-mode"
+    readers = {"orders-flow-rules": [reader(), reader("10.0.0.2")]}
+    assert outcome(*PATH_LIMIT, readers=readers, **mixed) == "enforced"
+    of_grpc = "limit", "{match: {rpc: p.S/Get}, rate: 2/s}"
+    assert outcome(*of_grpc, followers=[new]) == "not-enforced no-data-source"
+
+
+@pytest.mark.parametrize(
+    ("rule", "expected"),
+    [
+        ("{level: service}", "enforced"),
+        ("{level: instance}", "not-enforced dubbo-instances"),
+        ("{level: method, answer: {}}", "partly-enforced dubbo-answer"),
+    ],
+)
+def test_a_starter_stands_for_its_own_dubbo_consumer(rule: str, expected: str) -> None:
+    """A second consumer of the application has no starter, and is judged by itself."""
+    web, consumer = starter("web", *_FULL, DUBBO_LANES), client("web (Nacos)", port="nacos")
+    given = {"instances": [_OF_DUBBO], "followers": [web]}
+    assert outcome("breaker", rule, subscribers=[web, consumer], **given) == expected
+    other = client("web (Nacos)", "10.0.0.9", port="nacos")
+    assert status("breaker", rule, subscribers=[web, consumer, other], **given).status != "enforced"

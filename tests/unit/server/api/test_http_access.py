@@ -139,8 +139,9 @@ def test_each_operation_respects_the_scope_of_a_role(where: str, site: Guarded) 
 def test_mutations_require_more_than_the_read_right() -> None:
     """No operation with a mutating method is open to readers."""
     for operation in OPERATIONS:
-        # A poll is a POST only because its list of services is too long for a URL.
-        if operation.method != "GET" and operation.id != "pollServices":
+        # A poll is a POST only because its list of services is too long for a URL, and
+        # every caller of a service counts its calls against that service's shared limits.
+        if operation.method != "GET" and operation.id not in ("pollServices", "shareLimits"):
             assert operation.action != "read", operation.id
 
 

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from ssgovern.capabilities.rules.enforcement import of_sentinel
+from ssgovern.capabilities.rules.enforcement import of_sentinel, of_starter
 from ssgovern.capabilities.rules.enforcement.evidence import (
     ServiceEvidence,
     host_of,
@@ -26,7 +26,14 @@ from ssgovern.sdk.rules.enforcers import reports
 from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
 from ssgovern.sdk.rules.enforcers.grpc import GRPC
 from ssgovern.sdk.rules.enforcers.sdk import SDK, features_of
-from ssgovern.sdk.rules.enforcers.starter import CLOSABLE_GAPS, DUBBO_LANES, STARTER
+from ssgovern.sdk.rules.enforcers.starter import (
+    BASIC_STARTER,
+    CLOSABLE_GAPS,
+    DUBBO_LANES,
+    SPRING_GATEWAY,
+    STARTER,
+    applies_incoming,
+)
 from ssgovern.sdk.rules.enforcers.support import Gap
 from ssgovern.sdk.rules.language import roles
 from ssgovern.sdk.rules.language.fields import used_fields
@@ -81,7 +88,7 @@ def process_statuses(
         # The SDK applies the limits of an outside host or a guarded block in the caller.
         callers = (each for each in _governed_callers(evidence) if _is_sdk(each))
         found = [_of_follower(each, alone, evidence) for each in callers]
-    if not evidence.instances:
+    if not (evidence.instances or _starters_applying(rule, evidence)):
         found += of_sentinel.of_unregistered(rule, evidence)
     return found or [ProcessStatus("", "no-instances")]
 
@@ -128,7 +135,7 @@ def _is_gateway(client: Subscriber) -> bool:
 
 
 def _is_poller(client: Subscriber) -> bool:
-    return STARTER in reports.enforcers_of(client.features)
+    return reports.POLLER in client.features or "is:starter" in client.features
 
 
 def _serves(client: Subscriber, evidence: ServiceEvidence) -> bool:
@@ -147,8 +154,10 @@ def _of_follower(
     if unknown := features_of(alone) - {*client.features}:
         return ProcessStatus(name, "too-old", ", ".join(sorted(unknown)))
     gaps = reports.unobeyed(alone, client.features, client.service)
+    is_basic = BASIC_STARTER in reports.enforcers_of(client.features)
+    needs_mode = is_basic and not STARTER.gaps_in(rule)
     if gaps and _is_void(rule, gaps):
-        return _of_gaps(client, gaps, "setting-off", "unsupported")
+        return _of_gaps(client, gaps, "setting-off", "basic-mode" if needs_mode else "unsupported")
     report = evidence.reports.get(alone.title, {}).get(client.session_id)
     if (version := evidence.versions.get(alone.title)) is not None:
         if report is not None and report.rejection:
@@ -160,6 +169,7 @@ def _of_follower(
         untimed = reports.values_of("no-timeouts", client.features)
         needs_factory = _REST_CLIENTS in untimed and any(each.name == "timeouts" for each in gaps)
         cause = "request-factory" if needs_factory else "partly-supported"
+        cause = "basic-mode-in-part" if needs_mode else cause
         return _of_gaps(client, gaps, "setting-off-in-part", cause)
     if isinstance(rule, SwitchRule | BreakerRule) and rule.fallback and report is not None:
         # An SDK warns about a document only if it lacks one of its fallbacks.
@@ -196,6 +206,16 @@ def _guards(evidence: ServiceEvidence) -> list[Subscriber]:
     return [each for each in evidence.followers if _serves(each, evidence) and not _is_poller(each)]
 
 
+def _starters_applying(rule: Rule, evidence: ServiceEvidence) -> list[Subscriber]:
+    return [
+        each
+        for each in evidence.followers
+        if isinstance(rule, LimitRule)
+        and _serves(each, evidence)
+        and applies_incoming(rule, each.features)
+    ]
+
+
 def _unguarded(evidence: ServiceEvidence) -> tuple[list[Instance], list[Instance]]:
     """Return the instances that receive calls, and that no client says it serves.
 
@@ -230,14 +250,19 @@ def _unguarded(evidence: ServiceEvidence) -> tuple[list[Instance], list[Instance
 
 def _of_instances(alone: RuleDocument, evidence: ServiceEvidence) -> Iterator[ProcessStatus]:
     service, (left, counted) = evidence.service, _unguarded(evidence)
-    yield from (_of_follower(each, alone, evidence) for each in _guards(evidence))
-    is_spring = any(_is_poller(each) and _serves(each, evidence) for each in evidence.followers)
+    starters = _starters_applying(alone.rules[0], evidence)
+    left = of_starter.unguarded(left, starters, service)
+    yield from (_of_follower(each, alone, evidence) for each in (*_guards(evidence), *starters))
+    others = [e for e in evidence.followers if _is_poller(e) and e not in starters]
+    is_spring = any(_serves(each, evidence) for each in others)
+    is_basic = any(_serves(each, evidence) and not of_starter.is_full(each) for each in others)
     is_java = is_spring or of_sentinel.has_sentinel(service, evidence)
     is_hidden = any(
         each is None for name, each in evidence.readers.items() if name.startswith(service)
     )
     java = [e for e in left if is_java or _is_of_spring(e) or (is_hidden and e.lease_ms)]
-    yield from of_sentinel.of_instances(java, alone.rules[0], evidence)
+    for status in of_sentinel.of_instances(java, alone.rules[0], evidence):
+        yield of_starter.advise_mode(status, service, evidence) if is_basic else status
     cause = "unstated" if _may_guard(evidence) else "unguarded-instance"
     judged = {each.id for each in java}
     for instance in (each for each in left if each.id not in judged):
@@ -314,8 +339,9 @@ def _of_callers(
     for client in _governed_callers(evidence):
         if not _may_match(rule, client):
             continue
-        if _is_poller(client) and isinstance(rule, LimitRule | BreakerRule):
-            yield from _of_java_caller(client, rule, evidence, only_gateways=only_gateways)
+        if _is_poller(client):
+            for status in _of_starter(client, alone, evidence, only_gateways=only_gateways):
+                yield of_starter.of_clients(status, client, rule, evidence)
         elif only_gateways and not _is_gateway(client):
             continue
         elif roles.calling_as("") in client.roles and not _fits(rule, ""):
@@ -333,6 +359,20 @@ def _of_callers(
     ):
         # Dubbo 2.7 registers only its interfaces, so its application has no instances.
         yield ProcessStatus("", "dubbo-replaced", item)
+
+
+def _of_starter(
+    client: Subscriber, alone: RuleDocument, evidence: ServiceEvidence, *, only_gateways: bool
+) -> Iterator[ProcessStatus]:
+    [rule] = alone.rules
+    if not isinstance(rule, LimitRule | BreakerRule):
+        if not of_starter.calls_only_by_dubbo(client, evidence):
+            yield _of_follower(client, alone, evidence)
+    elif not of_starter.is_full(client):
+        for status in _of_java_caller(client, rule, evidence, only_gateways=only_gateways):
+            yield of_starter.advise_mode(status, client.service, evidence)
+    elif not only_gateways or SPRING_GATEWAY in client.features:
+        yield _of_follower(client, alone, evidence)
 
 
 def _needs_lane(rule: Rule) -> bool:
@@ -377,6 +417,7 @@ def _of_ungoverned_callers(
         and not isinstance(rule, LimitRule | BreakerRule)
         and all(each.id != rule.id for each, _ in dubbo.obstacles(evidence.rules))
     )
+    guarded = of_starter.dubbo_consumers(_governed_callers(evidence))
     for client in evidence.subscribers:
         # Nodes, bridges and commands make no calls, and Spring subscribes to its own service.
         is_ours = client.client_name.startswith(("ss-govern ", "ss-govern/"))
@@ -385,6 +426,9 @@ def _of_ungoverned_callers(
             continue
         if client.port and reaches_dubbo:
             yield _of_dubbo(name_of(client), client.port, rule, evidence, client.service)
+        elif client.port and guarded[client.service] and isinstance(rule, LimitRule | BreakerRule):
+            # This is the Dubbo client of a process whose starter has been judged.
+            guarded[client.service] -= 1
         elif client.port and isinstance(rule, LimitRule | BreakerRule | SwitchRule):
             yield from _of_java_caller(client, rule, evidence, only_gateways=only_gateways)
         elif not only_gateways:

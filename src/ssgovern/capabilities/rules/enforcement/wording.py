@@ -27,6 +27,17 @@ _USE_SDK = Text(
     "Call through the Python SDK, or write the rule without that feature",
     "请通过 Python SDK 调用，或改写规则以避开该特性",
 )
+_USE_FULL = Text(
+    "Set ssgovern.mode=full in the application, with the starter 0.8 or later",
+    "请在应用中设置 ssgovern.mode=full，并使用 0.8 或更高版本的 starter",
+)
+_DUBBO_INSTANCES = (
+    Text(
+        "Dubbo chooses the provider of a call, so the starter cannot eject one",
+        "Dubbo 自行选择调用的提供者，因此 starter 无法摘除提供者",
+    ),
+    Text("Use `level: service` or `level: method`", "请使用 `level: service` 或 `level: method`"),
+)
 _GUARD_ENTRANCE = Text(
     "Start it with `ss-govern run --proxy --proxy-port PORT`, use the SDK's `govern` or"
     " the Spring starter, or let requests enter the lane at the gateway",
@@ -132,8 +143,10 @@ CAUSES = {
         "partly-enforced",
         Text("it cannot obey {detail}", "它无法执行 {detail}"),
         Text(
-            "Set the time-outs of `RestTemplate` and `RestClient` on their request factory",
-            "请在 `RestTemplate` 和 `RestClient` 的 request factory 上设置超时",
+            "Set ssgovern.mode=full, or set the time-outs of `RestTemplate` and `RestClient` on"
+            " their request factory",
+            "请设置 ssgovern.mode=full，或在 `RestTemplate` 和 `RestClient` 的 request factory"
+            " 上设置超时",
         ),
     ),
     "setting-off": ShortfallCause(
@@ -145,6 +158,46 @@ CAUSES = {
         "partly-enforced",
         Text("it ignores the rule's time-outs and retries", "它忽略这条规则中的超时和重试"),
         Text("Set {detail}=true in the application", "请在应用中设置 {detail}=true"),
+    ),
+    "basic-mode": ShortfallCause(
+        "not-enforced", Text("it cannot obey {detail}", "它无法执行 {detail}"), _USE_FULL
+    ),
+    "basic-mode-in-part": ShortfallCause(
+        "partly-enforced", Text("it cannot obey {detail}", "它无法执行 {detail}"), _USE_FULL
+    ),
+    "sentinel-clients": ShortfallCause(
+        "partly-enforced",
+        Text(
+            "it calls the service through {detail}, and Sentinel may guard only one of them",
+            "它通过 {detail} 调用该服务，而 Sentinel 可能只保护其中之一",
+        ),
+        _USE_FULL,
+    ),
+    "unguarded-client": ShortfallCause(
+        "partly-enforced",
+        Text(
+            "the rule does not apply to the calls that it makes with {detail}",
+            "这条规则不作用于它借助 {detail} 发出的调用",
+        ),
+        Text(
+            "Call through Feign, or a `@LoadBalanced` client",
+            "请通过 Feign 或带 `@LoadBalanced` 的客户端调用",
+        ),
+    ),
+    "dubbo-instances": ShortfallCause("not-enforced", *_DUBBO_INSTANCES),
+    "dubbo-instances-in-part": ShortfallCause("partly-enforced", *_DUBBO_INSTANCES),
+    "dubbo-answer": ShortfallCause(
+        "partly-enforced",
+        Text(
+            "a refused Dubbo call raises an exception, and gets no answer or fallback",
+            "被拒绝的 Dubbo 调用会抛出异常，不会得到应答或降级结果",
+        ),
+        Text("Use Dubbo's `mock`, or catch the exception", "请使用 Dubbo 的 `mock`，或捕获该异常"),
+    ),
+    "no-fallback-bean": ShortfallCause(
+        "partly-enforced",
+        Text("it lacks the fallback {detail}", "它没有降级函数 {detail}"),
+        Text("Add a `CallFallback` bean of that name", "请添加同名的 `CallFallback` bean"),
     ),
     "late-timeout": ShortfallCause(
         "partly-enforced",
@@ -243,13 +296,14 @@ CAUSES = {
     "not-for-sentinel": ShortfallCause(
         "not-enforced",
         Text(
-            "in Java only Sentinel could enforce this rule, but Sentinel cannot express"
-            " it: {detail}",
-            "Java 需要 Sentinel 来执行这条规则，但它无法表达：{detail}",
+            "it leaves the rule to Sentinel, which cannot express it: {detail}",
+            "它把这条规则交给 Sentinel，但 Sentinel 无法表达：{detail}",
         ),
         Text(
-            "Rewrite the rule, and check it with `ss-govern rules check --java`",
-            "请改写规则，并用 `ss-govern rules check --java` 检查",
+            "Use the Spring starter with ssgovern.mode=full, or rewrite the rule and check it with"
+            " `ss-govern rules check --java`",
+            "请使用 Spring starter 并设置 ssgovern.mode=full，或改写规则并用"
+            " `ss-govern rules check --java` 检查",
         ),
     ),
     "sentinel-resource": ShortfallCause(

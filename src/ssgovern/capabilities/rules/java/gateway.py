@@ -21,6 +21,7 @@ from ssgovern.capabilities.rules.java.expressing import (
     require,
     require_only,
 )
+from ssgovern.capabilities.rules.java.sentinel import MARK
 from ssgovern.sdk.rules.language.matching import (
     compile_match,
     is_literal,
@@ -68,8 +69,11 @@ def render(
             for each in of_route(service, rules)
             if each.translation and compile_match(_without_values(each.rule.match))(caller)
         ]
-    translated = [each.translation for each in found if each.translation]
-    listed = [each.flow if suffix == FLOWS else each.api_group for each in translated]
+    listed = [
+        each.flow | {MARK: rule.id} if suffix == FLOWS else each.api_group
+        for rule, each, _ in found
+        if each
+    ]
     return json.dumps([*filter(None, listed)], ensure_ascii=False).encode() if any(listed) else None
 
 

@@ -45,6 +45,10 @@ from ssgovern.sdk.rules.language.model import (
 from ssgovern.sdk.rules.language.request import PlainRequest
 
 GROUP = "SENTINEL_GROUP"
+MARK = "ssgRule"
+"""The member that names our rule in a translation. Sentinel ignores it, and a starter that applies
+the rule itself removes the translation in its own process.
+"""
 SentinelType = Literal["flow", "degrade", "param-flow", "system"]
 SUFFIXES: Mapping[str, SentinelType] = {
     # Longer suffixes come first, so that they are matched first. `-param-rules` is the spelling
@@ -73,6 +77,10 @@ class SentinelRule(NamedTuple):
     fields: Mapping[str, object]
 
 
+def _marked(rule: Rule, found: SentinelRule | None) -> SentinelRule | None:
+    return found and found._replace(fields={**found.fields, MARK: rule.id})
+
+
 class Callee:
     """The Sentinel rules for calls to one service. They are translated once, and then used for
     every application that calls the service.
@@ -80,12 +88,12 @@ class Callee:
 
     def __init__(self, service: str, rules: RuleSet) -> None:
         self._all = [
-            (compile_match(_of_callers(rule)), found)
+            (compile_match(_of_callers(rule)), _marked(rule, found))
             for rule, found, _ in _for_callers(service, rules)
             if found is not None
         ]
         self._breakers = [
-            (feign_resource(rule), compile_match(_of_callers(rule)), found)
+            (feign_resource(rule), compile_match(_of_callers(rule)), _marked(rule, found))
             for rule, found, _ in _breakers(service, rules)
             if _has_level(rule) and depends_only_on_caller(_of_callers(rule))
         ]
@@ -103,7 +111,11 @@ def render(
     application: str, type_: SentinelType, own: RuleSet, callees: Iterable[Callee]
 ) -> bytes | None:
     """Return an application's Sentinel rules of one type, encoded, or None if it has none."""
-    found = [express(rule, _at_callee).translation for rule in own.limits if rule.at == "callee"]
+    found = [
+        _marked(rule, express(rule, _at_callee).translation)
+        for rule in own.limits
+        if rule.at == "callee"
+    ]
     caller = PlainRequest(caller=application)
     for callee in callees:
         found += callee.rules_for(caller)

@@ -66,6 +66,18 @@ def _kind_of(rule: LimitRule) -> type[ShareBucket | CounterEstimates | RateLimit
     return CounterEstimates if rule.by or calls < DIVIDED_PER_S * per_s else ShareBucket
 
 
+async def ask_primary(
+    client: CapabilityClient, service: ServiceKey, operation: str, request: Message, answer: type[M]
+) -> M:
+    """Send a request about a service's shared limits to its primary. Raises its errors."""
+    # This key only routes the request to the service's shard.
+    home = service._replace(service=f"@{service.service}/")
+    # The request is safe to repeat: a call that is counted twice can only make the limit stricter.
+    return await client.ask(
+        operation, request, answer, key=home, repeatable=True, timeout=_REQUEST_S
+    )
+
+
 class _PendingCall(NamedTuple):
     """One call that waits for the primary's decision."""
 
@@ -86,8 +98,6 @@ class SharedLimits:
         """Guards this object and its limiters."""
         self._client = CapabilityClient("rules", registry)
         self._side = side
-        self._home = service._replace(service=f"@{service.service}/")
-        """A key that is used only to route requests to the service's shard."""
         self._loop = asyncio.get_running_loop()
         self.now_s = self._loop.time
         self._tasks: dict[asyncio.Task[None], None] = {}
@@ -135,15 +145,8 @@ class SharedLimits:
     async def _request(self, verb: str, request: Message, answer: type[M]) -> M | None:
         """Return the primary's answer, or None if there is none."""
         try:
-            response = await self._client.ask(
-                f"{verb}-at-{self._side}",
-                request,
-                answer,
-                key=self._home,
-                # The request is safe to repeat: a call that is counted twice can only make the
-                # limit stricter.
-                repeatable=True,
-                timeout=_REQUEST_S,
+            response = await ask_primary(
+                self._client, self.service, f"{verb}-at-{self._side}", request, answer
             )
         except SsGovernError as error:
             if error.retry is Retry.NEVER:

@@ -16,8 +16,17 @@ from ssgovern.sdk.rules.enforcers.envoy import ENVOY
 from ssgovern.sdk.rules.enforcers.grpc import GRPC
 from ssgovern.sdk.rules.enforcers.sdk import KNOWN_FEATURES, SDK
 from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
-from ssgovern.sdk.rules.enforcers.starter import CLOSABLE_GAPS, DUBBO_LANES, STARTER
+from ssgovern.sdk.rules.enforcers.starter import (
+    BASIC_STARTER,
+    CLOSABLE_GAPS,
+    DUBBO_LANES,
+    FULL,
+    SERVES_HTTP,
+    SPRING_GATEWAY,
+    STARTER,
+)
 from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
+from ssgovern.sdk.rules.language import roles
 from ssgovern.sdk.rules.language.matching import compile_patterns
 from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
@@ -31,13 +40,17 @@ ProxyKind = Literal["gateway", "sidecar", "grpc"]
 """Envoy as the gateway, Envoy beside a program, or a gRPC library that reads xDS itself."""
 
 ENFORCERS = (SDK, ENVOY, GRPC, STARTER, SENTINEL, DUBBO)
-_KINDS = {"is:sdk": SDK, "is:envoy": ENVOY, "is:grpc": GRPC, "is:starter": STARTER}
+_KINDS = {"is:sdk": SDK, "is:envoy": ENVOY, "is:grpc": GRPC, "is:starter": BASIC_STARTER}
 _PROXIES = {"gateway": "is:envoy", "sidecar": "is:envoy", "grpc": "is:grpc"}
 REPORTED_BY_SDK = ("is:sdk", *KNOWN_FEATURES)
 POLLER = "polls"
 """The feature of every polling program."""
 _POLLED_KINDS = ("lane", "switch", "route", "call")
 _POLLER_DETAIL = re.compile(r"(off|no-timeouts|no-retries):[!-~]{1,48}")
+_NAMED = re.compile(r"(beside:[\w+]{1,48}|no-fallback):(.+)")
+_PLACE = re.compile(r"serves:(.+):([0-9]{1,5})")
+_UNNAMED = "*"
+"""Stands for every name, once a program has reported too many."""
 
 
 def gaps_of(rule: Rule, kind: ProxyKind) -> list[Gap]:
@@ -67,23 +80,41 @@ def reported_by(kind: ProxyKind, *, serves: str = "") -> tuple[str, ...]:
 def reported_by_poller(stated: Collection[str], *, serves: str = "") -> tuple[str, ...]:
     """Return the features of a polling program, from the words in its poll."""
     known = [each for each in KNOWN_FEATURES if each in stated or each not in _POLLED_KINDS]
-    closed = [each for each in (*CLOSABLE_GAPS, DUBBO_LANES) if each in stated]
+    plain = *CLOSABLE_GAPS, DUBBO_LANES, FULL, SERVES_HTTP, SPRING_GATEWAY
+    places = filter(None, map(_PLACE.fullmatch, stated if serves else ()))
+    named = filter(None, map(_NAMED.fullmatch, stated))
     return (
         "is:starter",
         *known,
         *_sides(serves),
         POLLER,
-        *closed,
+        *(each for each in plain if each in stated),
+        *(roles.serving_at(serves, each[1], int(each[2])) for each in places),
+        *(f"{e[1]}:{e[2] if e[2] == _UNNAMED else roles.checksum(e[2])}" for e in named),
         *filter(_POLLER_DETAIL.fullmatch, stated),
     )
 
 
+def bypassing_clients(reported: Collection[str], service: str) -> list[str]:
+    """Return the clients with which a starter calls a service beside its guard, or Sentinel's."""
+    pairs = (each.partition(":") for each in values_of("beside", reported))
+    found = (e for e, _, name in pairs if name in (_UNNAMED, roles.checksum(service)))
+    return sorted({client for each in found for client in each.split("+")})
+
+
+def lacks_fallback(reported: Collection[str], name: str) -> bool:
+    """Whether a starter has reported that its application lacks a fallback."""
+    return bool({_UNNAMED, roles.checksum(name)} & {*values_of("no-fallback", reported)})
+
+
 def enforcers_of(reported: Collection[str]) -> list[Enforcer]:
     """Return what a client that follows rules is. An agent may serve both Envoy and gRPC."""
+    if FULL in reported:
+        return [STARTER]
     if stated := [each for word, each in _KINDS.items() if word in reported]:
         return stated
     # A client of 0.5.0 or older does not state its kind.
-    signs = {POLLER: STARTER, "no-adaptive": ENVOY, "no-limit": GRPC}
+    signs = {POLLER: BASIC_STARTER, "no-adaptive": ENVOY, "no-limit": GRPC}
     return [each for word, each in signs.items() if word in reported] or [SDK]
 
 
@@ -115,6 +146,8 @@ def unobeyed(document: RuleDocument, reported: Collection[str], service: str) ->
 
     def is_its_task(rule: Rule) -> bool:
         if not isinstance(rule, LimitRule):
+            return True
+        if rule.at == "gateway" and SPRING_GATEWAY in reported:
             return True
         return (serving(document.service) if rule.at == "callee" else f"at-{rule.at}") in reported
 

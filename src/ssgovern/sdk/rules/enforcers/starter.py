@@ -2,42 +2,67 @@
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
 from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
+from ssgovern.sdk.rules.language.model import LimitRule
 
 CLOSABLE_GAPS = ("timeouts", "retries")
 """A program that has turned one of these on reports its name."""
 DUBBO_LANES = "dubbo-lanes"
 """A program reports this if it puts its Dubbo calls into their request's lane."""
+FULL = "full"
+"""A program reports this with `ssgovern.mode=full`, and then receives limits and breakers."""
+SERVES_HTTP = "serves-http"
+"""A program reports this if its HTTP requests pass its own service's limits."""
+SPRING_GATEWAY = "spring-gateway"
+"""A program reports this if its routes apply the limits that have `at: gateway`."""
 _OPT_IN = Text("If turned on", "须开启")
+_IN_FULL = Text("With `mode=full`", "须有 `mode=full`")
 _OF_CLIENT = "those of its HTTP client hold"
-STARTER = Enforcer(
+_OBEYS = {
+    "": "name note on until order",
+    "match": "caller caller-labels method path rpc headers query cookies ip lane any not",
+    "route": "to split sticky otherwise",
+    "call": "timeout attempt-timeout",
+    "call.retry": "on attempts budget methods backoff",
+    "call.balance": "by key near",
+    "switch": "auto answer",
+    "lane": "members otherwise",
+    "lane.enter": "at match share sticky",
+}
+_OBEYS_IN_FULL = {
+    "route.fault": "share delay answer",
+    "call.balance": "by key near spill-at warmup",
+    "limit": "at by rate burst concurrency wait shared alone answer",
+    "limit.adaptive": "median least most",
+    "breaker": "level open-for longest never-more-than fallback answer",
+    "breaker.failure": "status errors slower-than",
+    "breaker.open-when": "ratio of-at-least within in-a-row",
+    "breaker.probe": "calls http every",
+    "switch": "auto fallback answer",
+}
+_GAPS = (
+    Gap("mirror", "route.mirror", "no copy is sent"),
+    Gap(
+        "timeouts",
+        "call.timeout call.attempt-timeout",
+        _OF_CLIENT,
+        lambda r: r.timeout_s or r.attempt_timeout_s,
+    ),
+    Gap("retries", "call.retry", _OF_CLIENT, lambda r: r.retry),
+    Gap("pool", "call.connections", "that of its HTTP client holds"),
+)
+BASIC_STARTER = Enforcer(
     "Starter",
-    {
-        "": "name note on until order",
-        "match": "caller caller-labels method path rpc headers query cookies ip lane any not",
-        "route": "to split sticky otherwise",
-        "call": "timeout attempt-timeout",
-        "call.retry": "on attempts budget methods backoff",
-        "call.balance": "by key near",
-        "switch": "auto answer",
-        "lane": "members otherwise",
-        "lane.enter": "at match share sticky",
-    },
+    _OBEYS,
     (
-        Gap("limits", "limit", "that takes Sentinel"),
-        Gap("breakers", "breaker", "that takes Sentinel"),
+        Gap("limits", "limit", "that takes ssgovern.mode=full, or Sentinel"),
+        Gap("breakers", "breaker", "that takes ssgovern.mode=full, or Sentinel"),
         Gap("switch-fallback", "switch.fallback", "it gives the answer or 503"),
-        Gap("mirror", "route.mirror", "no copy is sent"),
         Gap("fault", "route.fault", "no fault is injected"),
-        Gap(
-            "timeouts",
-            "call.timeout call.attempt-timeout",
-            _OF_CLIENT,
-            lambda r: r.timeout_s or r.attempt_timeout_s,
-        ),
-        Gap("retries", "call.retry", _OF_CLIENT, lambda r: r.retry),
-        Gap("pool", "call.connections", "that of its HTTP client holds"),
+        *_GAPS,
         Gap(
             "balance-by",
             "call.balance.by",
@@ -49,9 +74,28 @@ STARTER = Enforcer(
             "spill", "call.balance.spill-at", "calls stay in a zone that has two healthy instances"
         ),
     ),
+)
+"""A starter without `ssgovern.mode=full`, which is also every starter before 0.8."""
+STARTER = Enforcer(
+    "Starter",
+    _OBEYS | _OBEYS_IN_FULL,
+    (*_GAPS, Gap("loop-lag", "limit.adaptive.loop-lag", "only the latency counts")),
     {
         **dict.fromkeys(("call.timeout", "call.attempt-timeout", "call.retry"), _OPT_IN),
+        **{each: _IN_FULL for each in _OBEYS_IN_FULL if each not in _OBEYS},
+        **dict.fromkeys(
+            ("call.balance.spill-at", "call.balance.warmup", "switch.fallback"), _IN_FULL
+        ),
         "match.ip": Text("For incoming requests", "用于收到的请求"),
-        "call.balance.by": Text("`weighted-random` or `hash`", "`weighted-random` 或 `hash`"),
+        "call.balance.by": Text(
+            "`weighted-random` or `hash`; any with `mode=full`",
+            "`weighted-random` 或 `hash`；有 `mode=full` 时不限",
+        ),
     },
 )
+
+
+def applies_incoming(rule: LimitRule, reported: Collection[str]) -> bool:
+    """Whether a program applies a limit of its own service. If not, its Sentinel keeps the rule."""
+    has_server = DUBBO_LANES in reported or (SERVES_HTTP in reported and not rule.match.rpc)
+    return FULL in reported and rule.at == "callee" and has_server

@@ -7,6 +7,7 @@ import hashlib
 import json
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
+from unittest.mock import ANY
 
 import httpx
 import pytest
@@ -64,17 +65,17 @@ def test_listeners_follow_the_rules_unless_an_item_is_stored(tmp_path: Path) -> 
         assert (await sentinel.get()).status_code == 404
         waiting = asyncio.create_task(sentinel.changed())
         await centre.publish(LIMITS, limit(1))
-        assert await waiting == [{"qps": 1}]
+        assert await waiting == [{"qps": 1, "ssgRule": ANY}]
         assert (await sentinel.get(tenant="other")).status_code == 404
 
         await centre.publish("orders-system-rules", "[]", group="SENTINEL_GROUP")
         assert await sentinel.changed() == []
         await centre.delete("orders-system-rules", group="SENTINEL_GROUP")
-        assert await sentinel.changed() == [{"qps": 1}]
+        assert await sentinel.changed() == [{"qps": 1, "ssgRule": ANY}]
 
         await centre.publish(LIMITS, limit(2), audience=ssgovern.Audience(percent=99))
         await centre.publish(LIMITS, limit(3) + "\n#" + "x" * limits.CONFIG_PUSH_BYTES_MAX)
-        assert await sentinel.changed() == [{"qps": 3}]
+        assert await sentinel.changed() == [{"qps": 3, "ssgRule": ANY}]
 
         soon = (datetime.now(UTC) + timedelta(seconds=1)).isoformat()
         await centre.publish(LIMITS, limit(3, f"until: '{soon}'"))
@@ -155,14 +156,14 @@ def test_a_service_gets_the_rules_of_its_only_group_and_of_the_default_one(
             await registry.configuration.publish(LIMITS, limit(calls), group=group)
         await registry.register("unrelated", group="other", host="127.0.0.1", port=1)
         sentinel = Listener(served, "orders-system-rules", "SENTINEL_GROUP")
-        assert await sentinel.changed() == [{"qps": 1}]
+        assert await sentinel.changed() == [{"qps": 1, "ssgRule": ANY}]
         await registry.register("orders", group="shop", host="127.0.0.1", port=1)
-        assert await sentinel.changed() == [{"qps": 2}, {"qps": 1}]
+        assert await sentinel.changed() == [{"qps": 2, "ssgRule": ANY}, {"qps": 1, "ssgRule": ANY}]
         flows = (await Listener(served, "orders-gw-flow", "SENTINEL_GROUP").get()).json()
         assert len({each["resource"] for each in flows}) == 2
 
         await registry.register("orders", group="other", host="127.0.0.1", port=2)
-        assert await sentinel.changed() == [{"qps": 1}]
+        assert await sentinel.changed() == [{"qps": 1, "ssgRule": ANY}]
         [status] = await RuleSurvey(RuleStore(registry, "shop"), 0).of_service("orders")
         assert "also registers in other" in str(status.shortfalls[0])
         notices = {each.subject: each.detail async for each in withheld(registry, 0)}
@@ -194,7 +195,9 @@ def test_a_dubbo_registration_of_the_same_process_is_no_namesake(
         metadata = {"dubbo.metadata.revision": "1f0c", "application": "orders"}
         await registry.register(service, group=group, host=host, port=20880, metadata=metadata)
         response = await Listener(served, "orders-system-rules", "SENTINEL_GROUP").get()
-        assert (response.is_success and response.json()) == (is_same and [{"qps": 2}])
+        assert (response.is_success and response.json()) == (
+            is_same and [{"qps": 2, "ssgRule": ANY}]
+        )
         if is_same:
             [status] = await RuleSurvey(RuleStore(registry, "shop"), 0).of_service("orders")
             assert "several-groups" not in {each.cause for each in status.shortfalls}
@@ -212,10 +215,10 @@ def test_a_provider_that_is_seen_before_the_next_listing_ends_no_rule(
         await registry.configuration.publish(LIMITS, limit(2), group="shop")
         await registry.register("orders", group="shop", host="10.0.0.1", port=8080)
         sentinel = Listener(served, "orders-system-rules", "SENTINEL_GROUP")
-        assert await sentinel.changed() == [{"qps": 2}]
+        assert await sentinel.changed() == [{"qps": 2, "ssgRule": ANY}]
         await registry.register("providers:a.B::", host="10.0.0.1", port=1, metadata=application)
         await registry.configuration.publish(LIMITS, limit(3), group="shop")
-        assert await sentinel.changed() == [{"qps": 3}]
+        assert await sentinel.changed() == [{"qps": 3, "ssgRule": ANY}]
         assert "no longer get the rules" not in caplog.text
 
     with_nacos(tmp_path, body)

@@ -119,13 +119,13 @@ def test_an_application_gets_its_own_limits_and_the_rules_of_its_callees() -> No
             f" level: service}}, {{{BREAKER}}}",
         ),
     ]
-    outgoing = {"resource": "orders", "grade": 0, "count": 7}
+    outgoing = {"resource": "orders", "grade": 0, "count": 7, "ssgRule": "orders.limit#2"}
     assert shown("web-flow-rules", *documents) == [outgoing]
     assert shown("orders-flow-rules", *documents) == [
-        {"resource": "/a", "grade": 1, "count": 5},
+        {"resource": "/a", "grade": 1, "count": 5, "ssgRule": "orders.limit#1"},
         outgoing,
     ]
-    assert shown("web-system-rules", *documents) == [{"qps": 900}]
+    assert shown("web-system-rules", *documents) == [{"qps": 900, "ssgRule": "*.limit#1"}]
     [web], [app] = (shown(f"{each}-degrade-rules", *documents) for each in ("web", "app"))
     assert (web["grade"], web["count"], app["grade"]) == (0, 1000, 1)
     assert shown("cron-degrade-rules", *documents) is None

@@ -464,7 +464,8 @@ def _is_renewal(path: str) -> bool:
     # would look like a renewal.
     is_of_one = path.endswith("/lease") and path.count("/") == RENEWAL.count("/")
     is_report = path.count("/") == REPORT.count("/") and path.split("/")[-2] == "checks"
-    is_poll = path.count("/") == FOLLOWING.count("/") and path.split("/")[-2] == "following"
+    below = path.split("/")[FOLLOWING.count("/") - 1 :]
+    is_poll = len(below) > 1 and below[0] == "following" and below[2:] in ([], ["limits"])
     return is_of_one or is_report or (is_poll and path.startswith(PREFIX)) or path == RENEWALS
 
 

@@ -2,8 +2,8 @@ package io.ssgovern.spring;
 
 import io.ssgovern.spring.gateways.GatewayRoutes;
 import io.ssgovern.spring.json.Json;
-import io.ssgovern.spring.nodes.Daemons;
 import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.runtime.Daemons;
 import io.ssgovern.spring.settings.StartupSettings;
 import java.lang.management.ManagementFactory;
 import java.net.URI;

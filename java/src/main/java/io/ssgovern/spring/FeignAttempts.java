@@ -3,20 +3,25 @@ package io.ssgovern.spring;
 import feign.Capability;
 import feign.Client;
 import feign.Request;
+import feign.RequestTemplate;
 import feign.Response;
 import feign.RetryableException;
 import feign.Retryer;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.clients.ApacheRetries;
 import io.ssgovern.spring.clients.BlockingAttempts;
+import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Rules;
 import java.net.URI;
 import java.util.Collection;
+import java.util.Collections;
+import java.util.LinkedHashMap;
+import java.util.Map;
 import java.util.concurrent.TimeUnit;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 
 /**
- * Applies time-outs and retries to Feign's calls. Clients with a fixed URL stay as they are.
+ * Applies the callee's rules to Feign's calls. Clients with a fixed URL stay as they are.
  *
  * <p>Public, because Feign calls a capability by reflection.
  */
@@ -32,11 +37,14 @@ public final class FeignAttempts implements Capability {
     ApacheRetries apache = new ApacheRetries("Feign");
     return (request, own) -> {
       String host = hostOf(request.url());
-      Attempts call = new Attempts(host, null);
+      Attempts call = new Attempts(host, null).onRoute(routeOf(request));
       Request.Options options = new RuledOptions(own, call);
       try {
         return BlockingAttempts.run(
-            call, () -> client.execute(request, options), response -> report(call, response));
+            call,
+            () -> client.execute(request, options),
+            response -> report(call, response),
+            answer -> responseOf(answer, call, request));
       } finally {
         HAS_FAILED.set(call.hasFailed());
         if (call.decision() != null) {
@@ -57,6 +65,25 @@ public final class FeignAttempts implements Capability {
     } catch (IllegalArgumentException forTheClientToJudge) {
       return null;
     }
+  }
+
+  private static String routeOf(Request request) {
+    RequestTemplate sent = request.requestTemplate();
+    return sent == null || sent.methodMetadata() == null
+        ? ""
+        : sent.methodMetadata().template().path();
+  }
+
+  private static Response responseOf(Answer answer, Attempts call, Request request) {
+    Map<String, Collection<String>> headers = new LinkedHashMap<>();
+    answer.headers.forEach((name, value) -> headers.put(name, Collections.singletonList(value)));
+    return Response.builder()
+        .status(answer.status)
+        .reason(call.refusal().describe(call.service))
+        .headers(headers)
+        .body(answer.body)
+        .request(request)
+        .build();
   }
 
   private static long report(Attempts call, Response response) {

@@ -62,6 +62,15 @@ final class LibraryHooks implements ImportSelector {
           "clients.WebClientAttempts",
           "gateways.GatewayAttempts");
     }
+    if (Settings.isFull(environment)) {
+      hooks.add("gateways.GatewayAnswers");
+      if (isJakarta) {
+        hooks.add("gateways.MvcGatewayCalls");
+      }
+      if (ClassUtils.isPresent(Libraries.SENTINEL, null)) {
+        hooks.add("sentinel.SentinelHandover");
+      }
+    }
     return hooks.stream()
         .map(each -> LibraryHooks.class.getPackage().getName() + "." + each)
         .toArray(String[]::new);

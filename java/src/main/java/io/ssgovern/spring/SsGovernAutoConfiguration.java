@@ -3,6 +3,7 @@ package io.ssgovern.spring;
 import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.balancer.SwitchAnswers;
 import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.guards.Fallbacks;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.DiskCache;
 import io.ssgovern.spring.nodes.Follower;
@@ -20,10 +21,13 @@ import io.ssgovern.spring.settings.StartupSettings;
 import io.ssgovern.spring.threads.AsyncLanes;
 import io.ssgovern.spring.threads.BreakerLanes;
 import io.ssgovern.spring.threads.ExecutorLanes;
+import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
+import java.util.Set;
 import java.util.TreeSet;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
@@ -87,16 +91,35 @@ public class SsGovernAutoConfiguration {
   Follower ssGovernFollower(SsGovernProperties settings, Environment environment, Nodes nodes) {
     String service = Settings.or(settings.service(), environment, "spring.application.name");
     String home = System.getProperty("user.home") + "/.cache/ss-govern/spring";
+    Set<String> servers = new TreeSet<>(new Servers(settings, environment).names);
     List<Object> scope =
-        Arrays.asList(
-            new TreeSet<>(new Servers(settings, environment).names),
-            settings.namespace(),
-            settings.group(),
-            service);
+        new ArrayList<>(Arrays.asList(servers, settings.namespace(), settings.group(), service));
+    if (Settings.isFull(environment)) {
+      if (!Settings.isOn(environment, Settings.TIMEOUTS_AND_RETRIES)) {
+        throw new IllegalStateException(
+            "ssgovern.mode=full includes time-outs and retries: remove"
+                + " ssgovern.timeouts-and-retries=false");
+      }
+      // The nodes send other rules in this mode.
+      scope.add("full");
+    }
     DiskCache cache =
         new DiskCache(settings.cacheDir() == null ? home : settings.cacheDir(), Json.write(scope));
     Target.Caller caller = new Target.Caller(service, Settings.labelsOf(settings, environment));
-    return new Follower(nodes, settings.group(), caller, cache, settings.timeoutsAndRetries());
+    return new Follower(nodes, settings, caller, cache);
+  }
+
+  @Bean
+  Fallbacks ssGovernFallbacks(ListableBeanFactory beans, Follower follower) {
+    Fallbacks fallbacks = new Fallbacks(beans);
+    follower.listen(
+        target ->
+            target
+                .rules
+                .fallbacks()
+                .filter(each -> !fallbacks.has(each))
+                .forEach(follower.features::addMissingFallback));
+    return fallbacks;
   }
 
   @Bean

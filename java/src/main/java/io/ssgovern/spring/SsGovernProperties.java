@@ -10,6 +10,14 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 /** The settings under {@code ssgovern}. */
 @ConfigurationProperties("ssgovern")
 public final class SsGovernProperties {
+  /** How much of its work the starter does. */
+  public enum Mode {
+    /** Discovery, lanes, routes and switches, and what other settings turn on. */
+    BASIC,
+    /** Everything, including limits and breakers. */
+    FULL
+  }
+
   /** Whether the starter is on. */
   private final boolean enabled;
 
@@ -82,6 +90,9 @@ public final class SsGovernProperties {
   /** The nodes' port for Sentinel's heartbeats. */
   private final int sentinelPort;
 
+  /** With full, the starter also enforces limits and breakers, and turns its other parts on. */
+  private final Mode mode;
+
   /** Called by Spring's Binder. */
   public SsGovernProperties(
       @DefaultValue("true") boolean enabled,
@@ -107,7 +118,8 @@ public final class SsGovernProperties {
       String cacheDir,
       @DefaultValue("false") boolean autoSetup,
       Integer nacosPort,
-      @DefaultValue("8858") int sentinelPort) {
+      @DefaultValue("8858") int sentinelPort,
+      @DefaultValue("basic") Mode mode) {
     this.enabled = enabled;
     this.server = server;
     this.token = token;
@@ -133,6 +145,7 @@ public final class SsGovernProperties {
     this.autoSetup = autoSetup;
     this.nacosPort = nacosPort;
     this.sentinelPort = sentinelPort;
+    this.mode = mode;
   }
 
   public boolean enabled() {
@@ -208,7 +221,11 @@ public final class SsGovernProperties {
   }
 
   public boolean timeoutsAndRetries() {
-    return timeoutsAndRetries;
+    return timeoutsAndRetries || mode == Mode.FULL;
+  }
+
+  public Mode mode() {
+    return mode;
   }
 
   public String tlsCa() {

@@ -1,6 +1,8 @@
 package probe;
 
 import feign.Retryer;
+import io.ssgovern.spring.CallFallback;
+import java.time.Duration;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
@@ -11,6 +13,7 @@ import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.SpringBootConfiguration;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.cloud.client.circuitbreaker.CircuitBreakerFactory;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
 import org.springframework.cloud.client.loadbalancer.LoadBalanced;
 import org.springframework.cloud.client.serviceregistry.Registration;
@@ -20,6 +23,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Import;
 import org.springframework.http.HttpEntity;
 import org.springframework.http.HttpMethod;
+import org.springframework.http.client.ClientHttpRequestFactory;
 import org.springframework.scheduling.annotation.Async;
 import org.springframework.scheduling.annotation.EnableAsync;
 import org.springframework.scheduling.concurrent.ThreadPoolTaskExecutor;
@@ -132,6 +136,46 @@ public class Clients {
       return HttpMethod.PUT.equals(method) ? feign.put(script, body) : feign.post(script, body);
     }
 
+    /** As flaky, but returns the exception. A client such as template-Jdk names its factory. */
+    @GetMapping("/tried/{client}/{script}")
+    String tried(@PathVariable("client") String client, @PathVariable("script") String script)
+        throws ReflectiveOperationException {
+      try {
+        if (!client.startsWith("template-")) {
+          return flaky(HttpMethod.GET, client, script, null);
+        }
+        String type =
+            "org.springframework.http.client." + client.split("-")[1] + "ClientHttpRequestFactory";
+        RestTemplate template =
+            new RestTemplate(
+                (ClientHttpRequestFactory) Class.forName(type).getConstructor().newInstance());
+        template.setInterceptors(beans.getBean(RestTemplate.class).getInterceptors());
+        return template.getForObject("http://flaky/" + script, String.class);
+      } catch (RuntimeException e) {
+        return "failed: " + e;
+      }
+    }
+
+    /** Stops waiting for a call after a second, as Resilience4j's TimeLimiter does. */
+    @GetMapping("/impatient/{script}")
+    Mono<String> impatient(@PathVariable("script") String script) {
+      WebClient web = beans.getBean("web", WebClient.Builder.class).build();
+      Mono<String> call =
+          web.get().uri("http://flaky/" + script).retrieve().bodyToMono(String.class);
+      return call.timeout(Duration.ofSeconds(1), Mono.just("cancelled"));
+    }
+
+    @GetMapping("/sentinel")
+    String rulesInSentinel() throws ReflectiveOperationException {
+      Class<?> manager = Class.forName("com.alibaba.csp.sentinel.slots.block.flow.FlowRuleManager");
+      return manager.getMethod("getRules").invoke(null).toString();
+    }
+
+    @GetMapping("/breakers")
+    String breakers() {
+      return beans.getBean(CircuitBreakerFactory.class).getClass().getName();
+    }
+
     @GetMapping("/")
     String answer() {
       return "clients";
@@ -154,6 +198,11 @@ public class Clients {
   @LoadBalanced
   RestTemplate template() {
     return new RestTemplate();
+  }
+
+  @Bean
+  CallFallback probed() {
+    return (method, path) -> "\"fallback\"";
   }
 
   @Bean

@@ -2,16 +2,25 @@ package io.ssgovern.spring.balancer;
 
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.calls.CallContext;
-import io.ssgovern.spring.calls.Outcomes;
+import io.ssgovern.spring.calls.GuardedCall;
 import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.guards.Fallbacks;
+import io.ssgovern.spring.guards.Waits;
+import io.ssgovern.spring.nodes.Features;
+import io.ssgovern.spring.nodes.Followed;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.rules.Rules;
+import io.ssgovern.spring.settings.Libraries;
 import io.ssgovern.spring.threads.Current;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.Function;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.factory.ListableBeanFactory;
@@ -34,6 +43,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Primary;
 import org.springframework.core.env.Environment;
 import org.springframework.http.HttpHeaders;
+import org.springframework.util.ClassUtils;
 import reactor.core.publisher.Mono;
 import reactor.core.scheduler.Schedulers;
 
@@ -44,16 +54,18 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
   public static final ThreadLocal<Attempts> ATTEMPTS = new ThreadLocal<>();
 
   private static final Log LOG = LogFactory.getLog(Balancer.class);
+  private static final boolean HAS_SENTINEL = ClassUtils.isPresent(Libraries.SENTINEL, null);
   private static final long WARNING_PAUSE_MS = 10_000;
 
   private final String service;
   private final Follower follower;
   private final Target.Caller caller;
-  private final Follower.Followed followed;
+  private final Followed followed;
   private final SwitchAnswers answers;
   private final Ejections ejections;
   private final ObjectProvider<ServiceInstanceListSupplier> springs;
-  private final Outcomes outcomes = new Outcomes();
+  private final Fallbacks fallbacks;
+  private final Set<String> clients = ConcurrentHashMap.newKeySet();
   private volatile View view;
   private volatile boolean isStatic;
   private volatile long warnedMs;
@@ -85,6 +97,7 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
       String service,
       Follower follower,
       SwitchAnswers answers,
+      Fallbacks fallbacks,
       Ejections ejections,
       ObjectProvider<ServiceInstanceListSupplier> springs) {
     this.service = service;
@@ -92,6 +105,7 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
     this.caller = follower.caller;
     this.followed = follower.follow(service);
     this.answers = answers;
+    this.fallbacks = fallbacks;
     this.ejections = ejections;
     this.springs = springs;
   }
@@ -99,7 +113,7 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
   /**
    * Completes once a service's first list has arrived or is overdue, never on the poll's thread.
    */
-  public static Mono<Void> ready(Follower.Followed followed) {
+  public static Mono<Void> ready(Followed followed) {
     return followed.ready.isDone()
         ? Mono.empty()
         : Mono.<Void>create(sink -> followed.ready.thenRun(sink::success))
@@ -109,70 +123,115 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
   @Override
   @SuppressWarnings("rawtypes") // as in Spring's interface
   public Mono<Response<ServiceInstance>> choose(Request request) {
-    Object call = request == null ? null : request.getContext();
     CallContext ofThread = Current.context();
     Attempts blocking = ATTEMPTS.get();
     Mono<Response<ServiceInstance>> choice =
         Mono.deferContextual(
-            reactor -> {
-              CallContext context = Current.context(reactor, ofThread);
-              Attempts attempts = reactor.getOrDefault(Attempts.class, blocking);
-              return target(request).map(target -> choose(target, call, context, attempts));
-            });
+            reactor ->
+                choose(
+                    request,
+                    Current.context(reactor, ofThread),
+                    reactor.getOrDefault(Attempts.class, blocking)));
     return followed.ready.isDone() ? choice : ready(followed).then(choice);
   }
 
-  private Response<ServiceInstance> choose(
-      Target target, Object call, CallContext context, Attempts attempts) {
-    RequestData request =
+  private Mono<Response<ServiceInstance>> choose(
+      Request<?> request, CallContext context, Attempts ofHook) {
+    Object call = request == null ? null : request.getContext();
+    RequestData sent =
         call instanceof RequestDataContext ? ((RequestDataContext) call).getClientRequest() : null;
-    Endpoint.Chosen forGateway =
-        request == null || request.getAttributes() == null
-            ? null
-            : (Endpoint.Chosen) request.getAttributes().get(Endpoint.Chosen.ATTRIBUTE);
-    boolean isRuled = attempts != null && service.equals(attempts.service);
-    if (isRuled && attempts.clientWithoutTimeouts != null) {
-      follower.reportLack("timeouts", attempts.clientWithoutTimeouts);
-    } else if (!isRuled && attempts != Attempts.EXEMPT) {
-      String client = forGateway == null ? "LoadBalancerClient" : "Gateway-WebMVC";
-      follower.reportLack("timeouts", client);
-      follower.reportLack("retries", client);
+    Endpoint.Chosen forGateway = Endpoint.Chosen.of(sent);
+    Attempts attempts = attemptsOf(ofHook, forGateway);
+    Function<Target, Target.Decision> decide =
+        target ->
+            target.decide(
+                caller,
+                context,
+                messageOf(sent, attempts == null ? "" : attempts.ip()),
+                Target.RANDOM);
+    Mono<Target> ready = target(request);
+    if (attempts != null && attempts.decision() == null) {
+      ready =
+          ready.flatMap(
+              target ->
+                  begin(attempts, decide.apply(target), context, request).defaultIfEmpty(target));
     }
+    return ready.map(
+        target -> {
+          Endpoint chosen =
+              attempts == null
+                  ? chooseOnce(decide.apply(target), call)
+                  : chooseNext(attempts, target);
+          if (forGateway != null) {
+            forGateway.endpoint = chosen;
+          }
+          return chosen == null ? new EmptyResponse() : new DefaultResponse(chosen);
+        });
+  }
 
-    Target.Decision decision = isRuled ? attempts.decision() : null;
-    if (decision == null) {
-      Facts.Message message = request == null ? Facts.Message.NONE : messageOf(request);
-      message = Seata.isInTransaction() ? message.inTransaction() : message;
-      decision = target.decide(caller, context, message, Target.RANDOM);
-      if (isRuled && decision.refusal == null) {
-        attempts.begin(decision, outcomes, context.attempt);
+  /** Returns null for a client whose attempts no hook follows, and reports what a client lacks. */
+  private Attempts attemptsOf(Attempts ofHook, Endpoint.Chosen forGateway) {
+    Features features = follower.features;
+    if (ofHook != null && service.equals(ofHook.service)) {
+      if (ofHook.clientWithoutTimeouts != null) {
+        features.addLack("timeouts", ofHook.clientWithoutTimeouts);
       }
+      return ofHook;
     }
-    Endpoint chosen;
-    if (decision.refusal != null) {
-      chosen = refuse(decision.refusal);
-    } else if (isRuled) {
-      Target.Instance next = attempts.choose(target, caller);
-      chosen = next == null ? null : new Endpoint(service, next, attempts.headers());
-    } else {
-      chosen = new Endpoint(service, chooseOnce(decision.instances, call), decision.headers);
+    String client = forGateway == null ? "LoadBalancerClient" : "Gateway-WebMVC";
+    features.addLack("timeouts", client);
+    features.addLack("retries", client);
+    if (features.isFull && forGateway == null) {
+      features.addBypass(client, service);
     }
-    if (forGateway != null) {
-      forGateway.endpoint = chosen;
+    return features.isFull && forGateway != null ? forGateway.begin(service) : null;
+  }
+
+  /** Starts a call. If it has to wait, returns the target as it is after the wait. */
+  private Mono<Target> begin(
+      Attempts attempts, Target.Decision decision, CallContext context, Request<?> request) {
+    attempts.answeredBy(fallbacks::answer);
+    GuardedCall guarded = attempts.begin(decision, followed.callee(), context.attempt);
+    return guarded.ticket() == null
+        ? Mono.empty()
+        : Waits.reactive(guarded).then(Mono.defer(() -> target(request)));
+  }
+
+  private Endpoint chooseNext(Attempts attempts, Target target) {
+    Target.Instance next = attempts.choose(target);
+    if (next != null) {
+      return new Endpoint(service, next, attempts.headers(), this::noteClient);
     }
-    return chosen == null ? new EmptyResponse() : new DefaultResponse(chosen);
+    Refusal refusal = attempts.refusal();
+    if (refusal.leavesNoAnswer()
+        || "switch".equals(refusal.kind) && !fallbacks.has(refusal.fallback)) {
+      return refuse(refusal);
+    }
+    throw new RefusedException(refusal.describe(service));
+  }
+
+  /** Sentinel guards each kind of client separately, and cannot show that it has all of them. */
+  private void noteClient(String client) {
+    if (HAS_SENTINEL && !follower.features.isFull && clients.add(client) && clients.size() > 1) {
+      follower.features.addBypass(String.join("+", new TreeSet<>(clients)), service);
+    }
   }
 
   /** A retry of Spring's own goes to another instance. */
-  private static Target.Instance chooseOnce(List<Target.Instance> instances, Object call) {
-    List<Target.Instance> allowed = instances;
+  private Endpoint chooseOnce(Target.Decision decision, Object call) {
+    if (decision.refusal != null) {
+      return refuse(decision.refusal);
+    }
+    List<Target.Instance> allowed = decision.instances();
     if (call instanceof RetryableRequestContext && allowed.size() > 1) {
       ServiceInstance failed = ((RetryableRequestContext) call).getPreviousServiceInstance();
       if (failed != null) {
         allowed = Target.only(allowed, each -> !each.id.equals(failed.getInstanceId()));
       }
     }
-    return Rules.byWeight(allowed, each -> each.weight, Target.RANDOM.getAsDouble());
+    Target.Instance chosen =
+        Rules.byWeight(allowed, each -> each.weight, Target.RANDOM.getAsDouble());
+    return new Endpoint(service, chosen, decision.headers, this::noteClient);
   }
 
   /**
@@ -215,9 +274,9 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
   }
 
   /** Returns the address of a switch's answer, or null. */
-  private Endpoint refuse(Target.Refusal refusal) {
+  private Endpoint refuse(Refusal refusal) {
     if (refusal.answer != null) {
-      return answers.endpointOf(service, refusal.answer);
+      return answers.endpointOf(service, refusal);
     }
     long nowMs = System.currentTimeMillis();
     if (nowMs - warnedMs > WARNING_PAUSE_MS) {
@@ -241,14 +300,19 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
     return "no instance of " + service + " takes traffic; see `ss-govern services`";
   }
 
-  private static Facts.Message messageOf(RequestData request) {
-    String path = request.getUrl().getPath();
-    return new Facts.Message(
-        request.getHttpMethod() == null ? "" : request.getHttpMethod().name(),
-        Facts.present(path) == null ? "/" : path,
-        request.getUrl().getRawQuery(),
-        "",
-        name -> valuesOf(request.getHeaders(), name));
+  private static Facts.Message messageOf(RequestData request, String ip) {
+    Facts.Message message = Facts.Message.NONE;
+    if (request != null) {
+      String path = request.getUrl().getPath();
+      message =
+          new Facts.Message(
+              request.getHttpMethod() == null ? "" : request.getHttpMethod().name(),
+              Facts.present(path) == null ? "/" : path,
+              request.getUrl().getRawQuery(),
+              ip,
+              name -> valuesOf(request.getHeaders(), name));
+    }
+    return Seata.isInTransaction() ? message.inTransaction() : message;
   }
 
   /** Of the methods that return all values, only forEach is the same in Spring 6 and 7. */
@@ -269,10 +333,11 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
         Environment environment,
         Follower follower,
         SwitchAnswers answers,
+        Fallbacks fallbacks,
         Ejections ejections,
         ObjectProvider<ServiceInstanceListSupplier> springs) {
       String service = LoadBalancerClientFactory.getName(environment);
-      return new Balancer(service, follower, answers, ejections, springs);
+      return new Balancer(service, follower, answers, fallbacks, ejections, springs);
     }
 
     @Bean

@@ -1,6 +1,6 @@
 package io.ssgovern.spring.balancer;
 
-import io.ssgovern.spring.nodes.Daemons;
+import io.ssgovern.spring.runtime.Daemons;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.net.InetSocketAddress;

@@ -1,25 +1,67 @@
 package io.ssgovern.spring.balancer;
 
+import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.calls.Target;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.function.Consumer;
 import org.springframework.cloud.client.DefaultServiceInstance;
 import org.springframework.cloud.client.ServiceInstance;
+import org.springframework.cloud.client.loadbalancer.RequestData;
 
 /** An instance as Spring sees it. One that was chosen for a call carries that call's headers. */
 public final class Endpoint extends DefaultServiceInstance {
   /** A request's attribute, in which the balancer leaves its choice for the Web MVC gateway. */
   public static final class Chosen {
     public static final String ATTRIBUTE = Chosen.class.getName();
-
     public volatile Endpoint endpoint;
+
+    /** The gateway's latest call for this request. Null unless the mode is full. */
+    public volatile Attempts attempts;
+
+    private final String ip;
+
+    /** Takes the address of the gateway's user. */
+    public Chosen(String ip) {
+      this.ip = ip;
+    }
+
+    /** Returns null unless the Web MVC gateway has sent this request. */
+    public static Chosen of(RequestData request) {
+      return request == null || request.getAttributes() == null
+          ? null
+          : (Chosen) request.getAttributes().get(ATTRIBUTE);
+    }
+
+    /** Ends the latest call, if there is one. */
+    public void end() {
+      if (attempts != null) {
+        attempts.end();
+      }
+    }
+
+    /** A route's Retry filter asks the balancer again, and each of its attempts is a call. */
+    Attempts begin(String service) {
+      end();
+      attempts = new Attempts(service, null).single().ofGateway(ip);
+      return attempts;
+    }
   }
 
   private final Map<String, String> headers;
+  private final Consumer<String> onClient;
 
   /** The clients' hooks add these headers to the call. */
   public Endpoint(String service, Target.Instance instance, Map<String, String> headers) {
+    this(service, instance, headers, client -> {});
+  }
+
+  Endpoint(
+      String service,
+      Target.Instance instance,
+      Map<String, String> headers,
+      Consumer<String> onClient) {
     super(
         instance.id,
         service,
@@ -28,6 +70,7 @@ public final class Endpoint extends DefaultServiceInstance {
         "true".equals(instance.labels.get("secure")),
         instance.labels);
     this.headers = headers;
+    this.onClient = onClient;
   }
 
   /** The answers of switches have no TLS. Null keeps the scheme of the call. */
@@ -50,8 +93,13 @@ public final class Endpoint extends DefaultServiceInstance {
         address(other.getHost(), port), other.getHost(), port, 1, true, zone, labels);
   }
 
-  public static Map<String, String> headersOf(ServiceInstance instance) {
-    return instance instanceof Endpoint ? ((Endpoint) instance).headers : Collections.emptyMap();
+  /** Returns the headers that a kind of client must add to its call of this instance. */
+  public static Map<String, String> headersOf(ServiceInstance instance, String client) {
+    if (!(instance instanceof Endpoint)) {
+      return Collections.emptyMap();
+    }
+    ((Endpoint) instance).onClient.accept(client);
+    return ((Endpoint) instance).headers;
   }
 
   public static String address(String host, int port) {

@@ -28,7 +28,7 @@ public final class Forwarding {
                 REPLACED.contains(name.toLowerCase(Locale.ROOT))
                     ? Collections.emptyList()
                     : values);
-    Endpoint.headersOf(chosen).forEach(headers::set);
+    Endpoint.headersOf(chosen, "Gateway").forEach(headers::set);
     return headers;
   }
 

@@ -3,9 +3,10 @@ package io.ssgovern.spring.balancer;
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
 import io.ssgovern.spring.calls.Target;
-import io.ssgovern.spring.nodes.Daemons;
+import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Facts;
-import io.ssgovern.spring.rules.Rules;
+import io.ssgovern.spring.rules.Refusal;
+import io.ssgovern.spring.runtime.Daemons;
 import java.io.IOException;
 import java.io.UncheckedIOException;
 import java.net.InetAddress;
@@ -25,12 +26,12 @@ import org.springframework.util.StreamUtils;
 public final class SwitchAnswers implements AutoCloseable {
   static final String HEADER = "ssg-switch";
 
-  private final Map<String, Rules.Switch> answers = new ConcurrentHashMap<>();
+  private final Map<String, Answer> answers = new ConcurrentHashMap<>();
   private HttpServer server;
 
-  Endpoint endpointOf(String service, Rules.Switch thrown) {
-    String key = Facts.quote(thrown.id, "");
-    answers.put(key, thrown);
+  Endpoint endpointOf(String service, Refusal thrown) {
+    String key = Facts.quote(thrown.rule, "");
+    answers.put(key, thrown.answer);
     InetSocketAddress address = address();
     String host = address.getAddress().getHostAddress();
     Target.Instance here =
@@ -58,8 +59,7 @@ public final class SwitchAnswers implements AutoCloseable {
   private void answer(HttpExchange exchange) throws IOException {
     try {
       StreamUtils.drain(exchange.getRequestBody());
-      Rules.Switch answer =
-          answers.get(String.valueOf(exchange.getRequestHeaders().getFirst(HEADER)));
+      Answer answer = answers.get(String.valueOf(exchange.getRequestHeaders().getFirst(HEADER)));
       if (answer == null) {
         exchange.sendResponseHeaders(503, -1);
         return;

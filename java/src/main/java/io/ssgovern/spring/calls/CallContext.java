@@ -59,14 +59,14 @@ public final class CallContext {
   }
 
   /** Returns an arriving request with the caller that it claims to have. */
-  static Facts factsOf(Facts.Message request) {
+  public static Facts factsOf(Facts.Message request, String lane) {
     Map<String, String> labels = new LinkedHashMap<>();
     for (String pair : passable(request.header("ssg-labels"), CALLER_CHARS_MAX).split(",")) {
       String[] parts = pair.split("=", 2);
       labels.put(Facts.unquote(parts[0]), parts.length == 1 ? "" : Facts.unquote(parts[1]));
     }
     String caller = Facts.unquote(passable(request.header("ssg-caller"), CALLER_CHARS_MAX));
-    return new Facts(request, caller, labels, "");
+    return new Facts(request, caller, labels, lane);
   }
 
   public CallContext inLane(String name) {

@@ -47,4 +47,13 @@ public final class Failures {
         || cause instanceof SocketTimeoutException
             && String.valueOf(cause.getMessage()).toLowerCase(Locale.ROOT).startsWith("connect");
   }
+
+  /** Describes an attempt that its call rule has cut. */
+  public static String timeoutMessage(String service, long timeoutMs) {
+    return "no response from "
+        + service
+        + " within the "
+        + timeoutMs
+        + " ms that its call rule allows";
+  }
 }

@@ -2,15 +2,12 @@ package io.ssgovern.spring.calls;
 
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.rules.Rules;
-import io.ssgovern.spring.rules.Sticky;
-import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
-import java.util.Comparator;
 import java.util.HashMap;
-import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -20,7 +17,6 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.DoubleSupplier;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
-import java.util.zip.CRC32;
 
 /**
  * The instances and rules of one service at one revision, which decide its calls: lane, switch,
@@ -33,9 +29,6 @@ public final class Target {
   public static final Target UNKNOWN = new Target(new Json(null), 0);
 
   public static final DoubleSupplier RANDOM = () -> ThreadLocalRandom.current().nextDouble();
-
-  private static final int NEAR_INSTANCES_MIN = 2;
-  private static final int HASH_SLOTS = 4096;
 
   /** The process that calls; it is the same for all calls of one target. */
   public static final class Caller {
@@ -57,6 +50,9 @@ public final class Target {
     public final boolean healthy;
     final String zone;
     public final Map<String, String> labels;
+
+    /** How long the instance had been registered when its list arrived. */
+    double ageS = Double.POSITIVE_INFINITY;
 
     /** The labels are the instance's metadata, version, zone and host. */
     public Instance(
@@ -90,67 +86,36 @@ public final class Target {
     }
   }
 
-  /** Why a call is not sent. The kind is switch, lane, route or empty. */
-  public static final class Refusal {
-    final String kind;
-    public final String rule;
-    public final Rules.Switch answer;
-
-    Refusal(String kind, String rule, Rules.Switch answer) {
-      this.kind = kind;
-      this.rule = rule;
-      this.answer = answer;
-    }
-  }
-
   /** Either a refusal, or the instances that may receive a call with the headers to send. */
   public static final class Decision {
-    final String lane;
+    public final String lane;
     public final Refusal refusal;
-    public final List<Instance> instances;
     public final Map<String, String> headers;
-    final String method;
-    final boolean isInTransaction;
     public final Rules.Call plan;
-    private final Rules.Side side;
+    final Facts facts;
+    final Target target;
+    final Rules.Side side;
+    final Pool pool;
 
     /** The value to balance by, or null. */
-    private final String hashed;
-
-    Decision(String lane, Refusal refusal) {
-      this.lane = lane;
-      this.refusal = refusal;
-      instances = Collections.emptyList();
-      headers = Collections.emptyMap();
-      method = "";
-      isInTransaction = false;
-      plan = null;
-      side = null;
-      hashed = null;
-    }
+    final String hashed;
 
     private Decision(
-        Facts facts, Rules.Call plan, Rules.Side side, Pool pool, Map<String, String> headers) {
-      this.headers = headers;
-      this.plan = plan;
+        Target target, Facts facts, Rules.Side side, Pool pool, Map<String, String> headers) {
+      this.target = target;
+      this.facts = facts;
       this.side = side;
+      this.pool = pool;
+      this.headers = headers;
       lane = facts.lane;
-      refusal = null;
-      method = facts.message.method;
-      isInTransaction = facts.message.isInTransaction();
+      refusal = pool.refusal;
+      plan = target.rules.plan(facts);
       hashed = Facts.present(plan.hash.apply(facts));
-      instances = hashed == null ? pool.instances : Arrays.asList(owner(pool, hashed));
     }
-  }
 
-  private static final class Pool {
-    final Refusal refusal;
-    final List<Instance> instances;
-    final Map<Long, Instance> bySlot = new ConcurrentHashMap<>();
-
-    Pool(Refusal refusal, List<Instance> instances) {
-      this.refusal = refusal;
-      this.instances = instances;
+    /** Returns the instances for a client whose attempts the starter does not follow. */
+    public List<Instance> instances() {
+      return pool.allowed(plan, hashed);
     }
   }
 
@@ -167,7 +132,9 @@ public final class Target {
     this(
         service,
         nowMs,
-        only(service.get("instances").list(Target::readInstance), Instance::servesHttp));
+        only(
+            service.get("instances").list(each -> readInstance(each, nowMs)),
+            Instance::servesHttp));
   }
 
   private Target(Json service, long nowMs, List<Instance> instances) {
@@ -215,7 +182,7 @@ public final class Target {
     }
     return rules.lanes.isEmpty()
         ? context.inLane("")
-        : context.inLane(rules.laneEntered(own.name, CallContext.factsOf(request), random));
+        : context.inLane(rules.laneEntered(own.name, CallContext.factsOf(request, ""), random));
   }
 
   /** Applies lanes, switches and routes to a call that leaves. */
@@ -229,68 +196,33 @@ public final class Target {
     Facts facts = new Facts(call, caller.name, caller.labels, lane);
     Rules.Switch thrown = Rules.first(rules.switches, one -> one.match, facts, null);
     if (thrown != null) {
-      return new Decision(lane, new Refusal("switch", thrown.id, thrown));
+      return new Decision(this, facts, null, new Pool(thrown.refusal), Collections.emptyMap());
     }
-    Rules.Call plan = Rules.first(rules.calls, one -> one.match, facts, Rules.Call.DEFAULT);
     // Lane names come from headers and are unbounded, so all unknown lanes share one pool.
     String known = members.containsKey(lane) ? lane : "";
     Rules.Side side = rules.side(facts, random);
-    List<Object> key = Arrays.asList(known, side, plan.isNear);
     Pool pool =
         pools.computeIfAbsent(
-            key, each -> near(pool(known, side, Collections.emptySet()), plan, caller));
-    return pool.refusal == null
-        ? new Decision(facts, plan, side, pool, headers(caller, context.inLane(lane), call))
-        : new Decision(lane, pool.refusal);
+            Arrays.asList(known, side),
+            each -> pool(known, side, Collections.emptySet(), zoneOf(facts)));
+    return new Decision(this, facts, side, pool, headers(caller, context.inLane(lane), call));
   }
 
-  /**
-   * Returns the instances for an attempt of a decided call, preferring those that it has not tried.
-   * After an attempt without a response, they may be outside its route or lane, if rules allow it.
-   */
-  List<Instance> candidates(
-      Decision call, Outcomes.Avoided avoided, Set<String> tried, boolean hadNoResponse) {
-    Predicate<Instance> isUntried = each -> !tried.contains(each.id);
-    Predicate<Instance> isAwake = each -> !avoided.restingS.containsKey(each.id);
-    List<Instance> all = pool(call.lane, call.side, avoided.ejected).instances;
-    all = or(all, pool(call.lane, call.side, Collections.emptySet()).instances);
-    List<Instance> awake = only(all, isAwake);
-    // With more than half at rest, the few others would be overloaded in turn.
-    List<Instance> usual = awake.size() * 2 >= all.size() ? awake : all;
-    if (tried.isEmpty()) {
-      return usual;
-    }
-    List<Instance> others = only(usual, isUntried);
-    if (others.isEmpty() && hadNoResponse) {
-      Set<String> failed = new HashSet<>(avoided.ejected);
-      failed.addAll(tried);
-      others = only(pool(call.lane, call.side, failed).instances, isUntried);
-    }
-    return or(only(or(others, usual), isAwake), or(others, usual));
-  }
-
-  private static List<Instance> or(List<Instance> preferred, List<Instance> otherwise) {
-    return preferred.isEmpty() ? otherwise : preferred;
-  }
-
-  /** Returns the candidates that the call's zone and hash key allow. */
-  static List<Instance> narrowed(Decision call, List<Instance> candidates, Caller caller) {
-    Pool pool = near(new Pool(null, candidates), call.plan, caller);
-    return call.hashed == null || candidates.isEmpty()
-        ? pool.instances
-        : Arrays.asList(owner(pool, call.hashed));
+  /** Returns the zone of a call's caller, or null. */
+  static String zoneOf(Facts facts) {
+    return Facts.present(facts.labels.get("zone"));
   }
 
   /** Instances that are unhealthy or avoided are a last resort. */
-  private Pool pool(String name, Rules.Side side, Set<String> avoided) {
+  Pool pool(String name, Rules.Side side, Set<String> avoided, String zone) {
     Refusal strict = null;
     for (Rules.Lane lane : rules.lanes) {
       if (lane.fails && lane.name.equals(name)) {
-        strict = new Refusal("lane", lane.id, null);
+        strict = new Refusal("lane", lane.id);
       }
     }
     String failing = side.failingRule;
-    Refusal unrouted = new Refusal(failing.isEmpty() ? "empty" : "route", failing, null);
+    Refusal unrouted = new Refusal(failing.isEmpty() ? "empty" : "route", failing);
     List<Instance> own = members.getOrDefault(name, Collections.emptyList());
     List<List<Instance>> scopes =
         strict == null ? Arrays.asList(own, baseline, instances) : Arrays.asList(own);
@@ -302,30 +234,13 @@ public final class Target {
     }
     List<Instance> scope = tried.stream().filter(each -> !each.isEmpty()).findFirst().orElse(null);
     if (scope == null) {
-      return new Pool(strict == null ? unrouted : strict, Collections.emptyList());
+      return new Pool(strict == null ? unrouted : strict);
     }
     List<Instance> routed = only(scope, each -> side.to.test(each.labels));
     if (routed.isEmpty() && !failing.isEmpty()) {
-      return new Pool(unrouted, routed);
+      return new Pool(unrouted);
     }
-    return new Pool(null, routed.isEmpty() ? scope : routed);
-  }
-
-  private static Pool near(Pool pool, Rules.Call plan, Caller caller) {
-    String zone = Facts.present(caller.labels.get("zone"));
-    List<Instance> near = only(pool.instances, each -> plan.isNear && each.zone.equals(zone));
-    return near.size() < NEAR_INSTANCES_MIN ? pool : new Pool(null, near);
-  }
-
-  /** Weighted rendezvous hashing: a change of one instance moves only that instance's keys. */
-  private static Instance owner(Pool pool, String value) {
-    CRC32 checksum = new CRC32();
-    checksum.update(value.getBytes(StandardCharsets.UTF_8));
-    long slot = checksum.getValue() % HASH_SLOTS;
-    Comparator<Instance> byScore =
-        Comparator.comparingDouble(
-            each -> -Math.log(1 - Sticky.point(each.id, Long.toString(slot))) / each.weight);
-    return pool.bySlot.computeIfAbsent(slot, unused -> Collections.min(pool.instances, byScore));
+    return new Pool(routed.isEmpty() ? scope : routed, zone);
   }
 
   private Map<String, String> headers(Caller caller, CallContext context, Facts.Message call) {
@@ -355,14 +270,17 @@ public final class Target {
     return instances.stream().filter(test).collect(Collectors.toList());
   }
 
-  private static Instance readInstance(Json each) {
-    return new Instance(
-        each.text("id"),
-        each.text("host"),
-        (int) each.number("port"),
-        each.number("weight"),
-        each.flag("healthy"),
-        each.text("zone"),
-        Collections.unmodifiableMap(each.get("labels").map(Json::text)));
+  private static Instance readInstance(Json each, long nowMs) {
+    Instance instance =
+        new Instance(
+            each.text("id"),
+            each.text("host"),
+            (int) each.number("port"),
+            each.number("weight"),
+            each.flag("healthy"),
+            each.text("zone"),
+            Collections.unmodifiableMap(each.get("labels").map(Json::text)));
+    instance.ageS = Math.max(0, nowMs - each.number("registered_at_ms", 0)) / 1000;
+    return instance;
   }
 }

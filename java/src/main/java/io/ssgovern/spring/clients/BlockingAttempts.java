@@ -3,9 +3,11 @@ package io.ssgovern.spring.clients;
 import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.calls.Failures;
+import io.ssgovern.spring.rules.Answer;
 import java.io.Closeable;
 import java.io.IOException;
 import java.io.InterruptedIOException;
+import java.util.function.Function;
 
 /** Sends the attempts of a client that blocks. The balancer finds them in the calling thread. */
 public final class BlockingAttempts {
@@ -22,8 +24,9 @@ public final class BlockingAttempts {
 
   private BlockingAttempts() {}
 
-  /** Returns the response of the last attempt, or throws its exception. */
-  public static <R extends Closeable> R run(Attempts call, Sender<R> sender, Reporter<R> reporter)
+  /** Returns the response of the last attempt or of a rule, or throws the last exception. */
+  public static <R extends Closeable> R run(
+      Attempts call, Sender<R> sender, Reporter<R> reporter, Function<Answer, R> substitute)
       throws IOException {
     Attempts outer = Balancer.ATTEMPTS.get();
     Balancer.ATTEMPTS.set(call);
@@ -40,7 +43,12 @@ public final class BlockingAttempts {
         } catch (IOException | RuntimeException e) {
           pauseMs = call.failed(Failures.kindOf(e), true);
           if (pauseMs == Attempts.NO_RETRY) {
-            throw e;
+            call.end();
+            Answer answer = call.substitute();
+            if (answer == null) {
+              throw e;
+            }
+            return substitute.apply(answer);
           }
         }
         if (response != null) {
@@ -52,6 +60,7 @@ public final class BlockingAttempts {
       Thread.currentThread().interrupt();
       throw new InterruptedIOException("interrupted before a retry of a call to " + call.service);
     } finally {
+      call.end();
       Balancer.ATTEMPTS.set(outer);
     }
   }

@@ -18,7 +18,7 @@ public final class FeignRequests {
   }
 
   public static void addHeaders(ServiceInstance chosen, Map<String, Collection<String>> headers) {
-    Endpoint.headersOf(chosen)
+    Endpoint.headersOf(chosen, "Feign")
         .forEach((name, value) -> headers.put(name, Collections.singletonList(value)));
   }
 

@@ -2,6 +2,7 @@ package io.ssgovern.spring.clients;
 
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.calls.Failures;
+import io.ssgovern.spring.rules.Answer;
 import java.time.Duration;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Function;
@@ -14,16 +15,34 @@ public final class ReactiveAttempts {
   private ReactiveAttempts() {}
 
   /**
-   * Returns the response of the last attempt, or its error.
+   * Returns the response of the last attempt or of a rule, or the last error.
    *
    * @param send sends one attempt through Spring's balancer
    * @param report passes a response to {@link Attempts#answered}, and releases it before a retry
    */
   public static <R> Mono<R> run(
+      Attempts call,
+      BodyCopy body,
+      Supplier<Mono<R>> send,
+      ToLongFunction<R> report,
+      Function<Answer, R> substitute) {
+    // The call ends before its result is passed on, which may start the next call at once.
+    return repeat(call, body, send, report)
+        .doOnSuccess(response -> call.end())
+        .doOnCancel(call::end)
+        .onErrorResume(
+            error -> {
+              call.end();
+              Answer answer = call.substitute();
+              return answer == null ? Mono.error(error) : Mono.just(substitute.apply(answer));
+            });
+  }
+
+  private static <R> Mono<R> repeat(
       Attempts call, BodyCopy body, Supplier<Mono<R>> send, ToLongFunction<R> report) {
     Function<Long, Mono<R>> retry =
         pauseMs ->
-            Mono.delay(Duration.ofMillis(pauseMs)).flatMap(any -> run(call, body, send, report));
+            Mono.delay(Duration.ofMillis(pauseMs)).flatMap(any -> repeat(call, body, send, report));
     return Mono.defer(send)
         .contextWrite(context -> context.put(Attempts.class, call))
         .map(
@@ -51,14 +70,7 @@ public final class ReactiveAttempts {
       return attempt;
     }
     Supplier<Throwable> late =
-        () ->
-            wrap.apply(
-                new TimeoutException(
-                    "no response from "
-                        + call.service
-                        + " within the "
-                        + timeoutMs
-                        + " ms that its call rule allows"));
+        () -> wrap.apply(new TimeoutException(Failures.timeoutMessage(call.service, timeoutMs)));
     return attempt.timeout(Duration.ofMillis(timeoutMs), Mono.error(late));
   }
 }

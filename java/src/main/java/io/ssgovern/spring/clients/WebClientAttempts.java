@@ -1,6 +1,7 @@
 package io.ssgovern.spring.clients;
 
 import io.ssgovern.spring.calls.Attempts;
+import io.ssgovern.spring.rules.Answer;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.function.ToIntFunction;
@@ -10,16 +11,19 @@ import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.client.loadbalancer.reactive.ReactorLoadBalancerExchangeFilterFunction;
 import org.springframework.core.io.buffer.DataBuffer;
+import org.springframework.core.io.buffer.DefaultDataBufferFactory;
 import org.springframework.http.client.reactive.ClientHttpRequest;
 import org.springframework.http.client.reactive.ClientHttpRequestDecorator;
 import org.springframework.web.reactive.function.BodyInserter;
 import org.springframework.web.reactive.function.client.ClientRequest;
 import org.springframework.web.reactive.function.client.ClientResponse;
 import org.springframework.web.reactive.function.client.ExchangeFunction;
+import org.springframework.web.reactive.function.client.ExchangeStrategies;
 import org.springframework.web.reactive.function.client.WebClientRequestException;
+import reactor.core.publisher.Flux;
 import reactor.core.publisher.Mono;
 
-/** Applies time-outs and retries to WebClient's calls. */
+/** Applies the callee's rules to WebClient's calls. */
 @ConditionalOnClass(name = "org.springframework.web.reactive.function.client.WebClient")
 final class WebClientAttempts implements BeanPostProcessor {
   /** Leaves an application's subclass alone, because it may be injected by its own type. */
@@ -60,7 +64,19 @@ final class WebClientAttempts implements BeanPostProcessor {
                       new WebClientRequestException(
                           late, sent.method(), sent.url(), sent.headers()));
       return ReactiveAttempts.run(
-          call, copy, () -> balancing.filter(repeatable, timed), each -> report(call, copy, each));
+          call,
+          copy,
+          () -> balancing.filter(repeatable, timed),
+          each -> report(call, copy, each),
+          Retrying::responseOf);
+    }
+
+    private static ClientResponse responseOf(Answer answer) {
+      ClientResponse.Builder response =
+          ClientResponse.create(answer.status, ExchangeStrategies.withDefaults());
+      answer.headers.forEach(response::header);
+      DataBuffer body = DefaultDataBufferFactory.sharedInstance.wrap(answer.body);
+      return response.body(answer.body.length == 0 ? Flux.empty() : Flux.just(body)).build();
     }
 
     private static long report(Attempts call, BodyCopy copy, ClientResponse response) {

@@ -30,7 +30,8 @@ import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
 /**
- * Carries lanes through Dubbo 3's calls, and stops its providers together with the web server.
+ * Applies lanes and guards to Dubbo 3's calls, and stops its providers together with the web
+ * server.
  *
  * <p>Dubbo routes by the attachment {@code dubbo.tag}, which it drops after one call. So the lane
  * also travels in attachments with the names of HTTP's headers.
@@ -60,7 +61,7 @@ public final class DubboHook extends ServerHook
     super(follower, registrar, settings);
     this.context = context;
     this.follower = follower;
-    follower.report("dubbo-lanes");
+    follower.features.add("dubbo-lanes");
     current = this;
   }
 
@@ -92,12 +93,20 @@ public final class DubboHook extends ServerHook
   public Result serve(Invoker<?> provider, Invocation request) {
     String peer = RpcContext.getServiceContext().getRemoteHost();
     Facts.Message message = messageOf(peer == null ? "" : peer, name -> headerOf(request, name));
-    CallContext before = Current.swap(admit(message));
+    CallContext admitted = admit(message);
+    CallContext before = Current.swap(admitted);
     hasServed = true;
     running.incrementAndGet();
     Result result = null;
     try {
-      result = provider.invoke(request);
+      result =
+          hasLimits() && !DubboCalls.isBuiltIn(provider)
+              ? DubboCalls.serve(
+                  limit(DubboCalls.named(message, provider, request), admitted),
+                  follower.caller.name,
+                  provider,
+                  request)
+              : provider.invoke(request);
       return result.whenCompleteWithContext((value, failure) -> running.decrementAndGet());
     } finally {
       Current.swap(before);
@@ -105,6 +114,20 @@ public final class DubboHook extends ServerHook
         running.decrementAndGet();
       }
     }
+  }
+
+  /** Sends one attempt of a call through the limits and breakers of the provider's application. */
+  Result call(Invoker<?> provider, Invocation call) {
+    String service = provider.getUrl().getRemoteApplication();
+    if (!follower.features.isFull
+        || Facts.present(service) == null
+        || DubboCalls.isBuiltIn(provider)) {
+      return provider.invoke(call);
+    }
+    Facts.Message message = DubboCalls.named(messageOf("", call::getAttachment), provider, call);
+    String lane = CallContext.of(message).lane;
+    Facts facts = new Facts(message, follower.caller.name, follower.caller.labels, lane);
+    return DubboCalls.send(follower.follow(service), facts, provider, call);
   }
 
   private String headerOf(Invocation request, String name) {

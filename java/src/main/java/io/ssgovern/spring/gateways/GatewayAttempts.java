@@ -4,6 +4,9 @@ import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.clients.BodyCopy;
 import io.ssgovern.spring.clients.ReactiveAttempts;
 import io.ssgovern.spring.clients.Statuses;
+import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.rules.Answer;
+import java.net.InetSocketAddress;
 import java.net.URI;
 import java.util.Map;
 import java.util.function.ToIntFunction;
@@ -18,23 +21,35 @@ import org.springframework.core.io.buffer.DataBuffer;
 import org.springframework.http.server.reactive.ServerHttpRequest;
 import org.springframework.http.server.reactive.ServerHttpRequestDecorator;
 import org.springframework.http.server.reactive.ServerHttpResponse;
+import org.springframework.web.server.ResponseStatusException;
 import org.springframework.web.server.ServerWebExchange;
 import reactor.core.publisher.Flux;
 import reactor.core.publisher.Mono;
 import reactor.netty.Connection;
 
 /**
- * Retries the {@code lb://} routes of the reactive Spring Cloud Gateway, by running its balancer
- * and all later filters again. These end with the response's head. {@link GatewayHook} cuts them.
+ * Governs the {@code lb://} routes of the reactive Spring Cloud Gateway. It retries by running its
+ * balancer and all later filters again. These end with the response's head. {@link GatewayHook}
+ * cuts them.
  */
 @ConditionalOnClass(name = "org.springframework.cloud.gateway.filter.GlobalFilter")
 final class GatewayAttempts implements GlobalFilter, Ordered {
+  /** The attribute with the call that opens a WebSocket. */
+  static final String HANDSHAKE = GatewayAttempts.class.getName();
+
   private static final String URL = ServerWebExchangeUtils.GATEWAY_REQUEST_URL_ATTR;
   private static final ToIntFunction<ServerHttpResponse> STATUS =
       Statuses.reader(ServerHttpResponse.class, "getRawStatusCode", "getStatusCode");
 
   /** A Retry filter ends when it finds that it has made this many attempts. */
   private static final int EXHAUSTED = Integer.MAX_VALUE / 2;
+
+  private final boolean isFull;
+
+  GatewayAttempts(Follower follower) {
+    isFull = follower.features.isFull;
+    follower.features.addIfFull("spring-gateway");
+  }
 
   @Override
   public int getOrder() {
@@ -48,12 +63,17 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
     Object prefix = attributes.get(ServerWebExchangeUtils.GATEWAY_SCHEME_PREFIX_ATTR);
     if (url == null || !"lb".equals(url.getScheme()) && !"lb".equals(prefix)) {
       return chain.filter(exchange);
-    } else if (url.getScheme().startsWith("ws")
-        || "websocket".equalsIgnoreCase(exchange.getRequest().getHeaders().getUpgrade())) {
-      // The filters of a WebSocket last as long as its session.
-      return chain.filter(exchange).contextWrite(each -> each.put(Attempts.class, Attempts.EXEMPT));
     }
     Attempts call = new Attempts(url.getHost(), null);
+    if (isFull) {
+      InetSocketAddress user = exchange.getRequest().getRemoteAddress();
+      call.ofGateway(user == null ? "" : user.getHostString());
+    }
+    if (url.getScheme().startsWith("ws")
+        || "websocket".equalsIgnoreCase(exchange.getRequest().getHeaders().getUpgrade())) {
+      // The filters of a WebSocket last as long as its session, so only its start is a call.
+      attributes.put(HANDSHAKE, call.single());
+    }
     BodyCopy copy = new BodyCopy();
     ServerWebExchange repeatable =
         exchange.mutate().request(repeatable(exchange, call, copy)).build();
@@ -73,9 +93,24 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
               }
               return chain.filter(repeatable).thenReturn(exchange.getResponse());
             },
-            response -> report(call, copy, response))
+            response -> report(call, copy, response),
+            answer -> respond(exchange, call, answer))
         .then()
         .doOnTerminate(endRetryFilter);
+  }
+
+  /** Leaves the response open, as a real one is, so that the route's filters can change it. */
+  private static ServerHttpResponse respond(
+      ServerWebExchange exchange, Attempts call, Answer answer) {
+    if (!call.refusal().hasSubstitute()) {
+      // An error reaches the fallback of a route's CircuitBreaker filter.
+      throw new ResponseStatusException(answer.status, call.refusal().describe(call.service), null);
+    }
+    ServerHttpResponse response = exchange.getResponse();
+    response.setRawStatusCode(answer.status);
+    answer.headers.forEach(response.getHeaders()::set);
+    exchange.getAttributes().put(GatewayAnswers.BODY, answer.body);
+    return response;
   }
 
   private static long report(Attempts call, BodyCopy copy, ServerHttpResponse response) {

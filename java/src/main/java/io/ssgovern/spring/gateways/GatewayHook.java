@@ -27,6 +27,10 @@ final class GatewayHook implements GlobalFilter, Ordered {
 
   @Override
   public Mono<Void> filter(ServerWebExchange exchange, GatewayFilterChain chain) {
+    Attempts handshake = exchange.getAttribute(GatewayAttempts.HANDSHAKE);
+    if (handshake != null) {
+      handshake.end();
+    }
     Response<ServiceInstance> chosen =
         exchange.getAttribute(ServerWebExchangeUtils.GATEWAY_LOADBALANCER_RESPONSE_ATTR);
     if (chosen == null || !(chosen.getServer() instanceof Endpoint)) {
@@ -39,10 +43,12 @@ final class GatewayHook implements GlobalFilter, Ordered {
             exchange.mutate().request(each -> each.headers(all -> replace(all, headers))).build());
     return Mono.deferContextual(
         reactor ->
-            ReactiveAttempts.cut(
-                reactor.getOrDefault(Attempts.class, Attempts.EXEMPT),
-                sent,
-                late -> new ResponseStatusException(504, late.getMessage(), late)));
+            !reactor.hasKey(Attempts.class)
+                ? sent
+                : ReactiveAttempts.cut(
+                    reactor.get(Attempts.class),
+                    sent,
+                    late -> new ResponseStatusException(504, late.getMessage(), late)));
   }
 
   private static void replace(HttpHeaders old, HttpHeaders headers) {

@@ -27,8 +27,13 @@ final class MvcGatewayHook implements Filter, HttpHeadersFilter.RequestHttpHeade
   @Override
   public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
       throws ServletException, IOException {
-    request.setAttribute(Endpoint.Chosen.ATTRIBUTE, new Endpoint.Chosen());
-    chain.doFilter(request, response);
+    Endpoint.Chosen chosen = new Endpoint.Chosen(request.getRemoteAddr());
+    request.setAttribute(Endpoint.Chosen.ATTRIBUTE, chosen);
+    try {
+      chain.doFilter(request, response);
+    } finally {
+      chosen.end();
+    }
   }
 
   @Override

@@ -57,7 +57,8 @@ public final class Json {
       }
       return quoted.append('"').toString();
     }
-    return String.valueOf(value);
+    boolean isWhole = value instanceof Double && (Double) value == ((Double) value).longValue();
+    return isWhole ? Long.toString(((Double) value).longValue()) : String.valueOf(value);
   }
 
   public Json get(String name) {
@@ -79,6 +80,11 @@ public final class Json {
 
   public double number(String name) {
     return (Double) get(name).value;
+  }
+
+  /** Returns a member that may be null or absent. */
+  public double number(String name, double otherwise) {
+    return get(name).isNull() ? otherwise : number(name);
   }
 
   public boolean flag(String name) {

@@ -1,9 +1,12 @@
 package io.ssgovern.spring.nodes;
 
+import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.guards.HttpProbes;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.rules.Facts;
-import io.ssgovern.spring.settings.Settings;
+import io.ssgovern.spring.runtime.Daemons;
+import io.ssgovern.spring.runtime.RealRuntime;
 import java.io.IOException;
 import java.lang.management.ManagementFactory;
 import java.net.InetAddress;
@@ -17,11 +20,10 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
-import java.util.TreeSet;
 import java.util.UUID;
 import java.util.concurrent.CancellationException;
-import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledExecutorService;
@@ -31,6 +33,7 @@ import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.function.Consumer;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 
@@ -51,47 +54,16 @@ public final class Follower implements AutoCloseable {
   private static final int NAME_CHARS_MAX = 512;
   private static final int FAULT_CHARS_MAX = 200;
 
-  /** One service. */
-  public static final class Followed {
-    /** Done once calls stop waiting for the first list, whether or not it has arrived. */
-    public final CompletableFuture<Void> ready = new CompletableFuture<>();
-
-    private final String service;
-    private final boolean isOwn;
-    private volatile Target target = Target.UNKNOWN;
-    private volatile boolean hadInstances;
-
-    /** The same name in another case, because Eureka's callers write ORDERS for orders. */
-    private volatile Followed respelled;
-
-    private volatile String tag = "";
-    private String fault = "";
-
-    private Followed(String service, boolean isOwn) {
-      this.service = service;
-      this.isOwn = isOwn;
-    }
-
-    /** Returns the instances and the rules that are in force now. */
-    public Target now() {
-      Followed other = hadInstances ? null : respelled;
-      boolean isOther = other != null && (other.hadInstances || target.rules.switches.isEmpty());
-      return (isOther ? other.target : target).at(System.currentTimeMillis());
-    }
-
-    private void set(Target next) {
-      target = next;
-      hadInstances |= !next.instances.isEmpty();
-    }
-  }
-
   public final Target.Caller caller;
 
-  /** The lanes that requests enter at this service. */
+  /** The lanes and limits of the requests that this service receives. */
   public final Followed own;
 
   /** Whether the last poll has reached no node. */
   public volatile boolean isCutOff;
+
+  public final Features features;
+  final HttpProbes probes = new HttpProbes(this::later, RealRuntime.INSTANCE);
 
   private final Nodes nodes;
   private final DiskCache cache;
@@ -111,30 +83,22 @@ public final class Follower implements AutoCloseable {
           Daemons.named("ssgovern-poll"),
           new ThreadPoolExecutor.DiscardPolicy());
   private final ScheduledExecutorService timer =
-      new ScheduledThreadPoolExecutor(1, Daemons.named("ssgovern-timer"));
-  private final boolean obeysAttempts;
-
-  /** What this process obeys, from which nodes compute the status of each rule. */
-  private final Set<String> features = ConcurrentHashMap.newKeySet();
-
+      new ScheduledThreadPoolExecutor(
+          1, Daemons.named("ssgovern-timer"), new ThreadPoolExecutor.DiscardPolicy());
+  private final List<Consumer<Target>> listeners = new CopyOnWriteArrayList<>();
   private Future<Json> poll;
+  private volatile long nextRepollNs = System.nanoTime();
+  private boolean hasWarnedOfOldNode;
 
   /** Starts to poll, at first only for the caller's own service. */
-  public Follower(
-      Nodes nodes, String group, Target.Caller caller, DiskCache cache, boolean obeysAttempts) {
-    this.obeysAttempts = obeysAttempts;
-    Collections.addAll(features, "lane", "switch", "route", "call");
-    if (obeysAttempts) {
-      Collections.addAll(features, "timeouts", "retries");
-    } else {
-      features.add("off:" + Settings.TIMEOUTS_AND_RETRIES);
-    }
+  public Follower(Nodes nodes, SsGovernProperties settings, Target.Caller caller, DiskCache cache) {
+    features = new Features(settings, this::restartPoll);
     this.nodes = nodes;
     this.caller = caller;
     this.cache = cache;
-    catalog = new Catalog(nodes, group, cache);
-    path = "following/" + Facts.quote(group, "");
-    own = caller.name.isEmpty() ? new Followed("", true) : add(caller.name, true);
+    catalog = new Catalog(nodes, settings.group(), cache);
+    path = "following/" + Facts.quote(settings.group(), "");
+    own = caller.name.isEmpty() ? new Followed(this, "", true) : add(caller.name, true);
     threads.execute(this::run);
     Runnable search = () -> threads.execute(() -> respell(new ArrayList<>(followed.values())));
     timer.scheduleWithFixedDelay(search, SPELLINGS_S, SPELLINGS_S, TimeUnit.SECONDS);
@@ -146,18 +110,49 @@ public final class Follower implements AutoCloseable {
     return found == null ? add(service, false) : found;
   }
 
-  /** Reports to the nodes that this process has a feature. */
-  public void report(String feature) {
-    if (features.add(feature)) {
-      restartPoll();
+  /**
+   * Calls a listener with each service's present target, and again before a change is acknowledged
+   * or when {@link #enforcedRules} may have changed. The listener must not block.
+   */
+  public void listen(Consumer<Target> listener) {
+    listeners.add(listener);
+    followed.values().forEach(each -> listener.accept(each.target));
+  }
+
+  /** Returns the ids of the limits and breakers that this process has begun to apply. */
+  public Set<String> enforcedRules() {
+    Set<String> ids = new HashSet<>();
+    followed.values().forEach(each -> ids.addAll(each.enforcedRules()));
+    return ids;
+  }
+
+  /** Runs a task, which may block, after some seconds. After {@link #close}, it does nothing. */
+  public void later(double delayS, Runnable task) {
+    if (delayS <= 0) {
+      threads.execute(task);
+    } else {
+      timer.schedule(() -> threads.execute(task), (long) (delayS * 1e9), TimeUnit.NANOSECONDS);
     }
   }
 
-  /** Reports to the nodes that a client which makes calls cannot obey timeouts or retries. */
-  public void reportLack(String feature, String client) {
-    if (obeysAttempts && features.add("no-" + feature + ":" + client)) {
-      LOG.warn("the " + feature + " of call rules do not apply to calls through " + client);
-      restartPoll();
+  void onRulesChanged(Followed service) {
+    listeners.forEach(each -> each.accept(service.target));
+  }
+
+  /** Sends a request of {@code shareLimits}, which only the node of the poll can pass on. */
+  Json shareLimits(Map<String, Object> request) throws IOException {
+    request.put("id", id);
+    try {
+      return nodes.sendOnce(path + "/limits", request);
+    } catch (IOException e) {
+      // The poll may be open at another node, or with an earlier token.
+      if (!isCutOff
+          && !(e instanceof Nodes.RejectedException)
+          && System.nanoTime() - nextRepollNs >= 0) {
+        nextRepollNs = System.nanoTime() + TimeUnit.SECONDS.toNanos(1);
+        restartPoll();
+      }
+      throw e;
     }
   }
 
@@ -190,7 +185,7 @@ public final class Follower implements AutoCloseable {
         // A node would reject every poll that has it, and with it all other services.
         throw new IllegalArgumentException("no service has a name this long");
       }
-      Followed added = new Followed(service, isOwn);
+      Followed added = new Followed(this, service, isOwn);
       timer.schedule(() -> stopWaiting(added), FIRST_LIST_S, TimeUnit.SECONDS);
       followed.put(key, added);
       if (isCutOff) {
@@ -294,7 +289,7 @@ public final class Follower implements AutoCloseable {
         (caller.name.isEmpty() ? "spring" : caller.name) + " (Spring, " + pid + "@" + host + ")";
     Map<String, Object> body = Json.object("id", id, "name", name, "host", host);
     body.put("labels", caller.labels);
-    body.put("features", new TreeSet<>(features));
+    body.put("features", features.all());
     body.put("services", services);
     return body;
   }
@@ -345,6 +340,12 @@ public final class Follower implements AutoCloseable {
         each.set(targetOf(service));
       }
       cache.write(key, service);
+      if (features.isFull && !each.target.rules.isFull && !hasWarnedOfOldNode) {
+        hasWarnedOfOldNode = true;
+        LOG.error(
+            "a node is too old for ssgovern.mode=full, and sends no limits and breakers: upgrade"
+                + " it");
+      }
       String fault = String.join("; ", each.target.rules.faults);
       fault = fault.substring(0, Math.min(fault.length(), FAULT_CHARS_MAX));
       if (!fault.isEmpty() && !fault.equals(each.fault)) {

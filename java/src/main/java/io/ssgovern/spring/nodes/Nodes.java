@@ -90,6 +90,16 @@ public final class Nodes {
     throw failure;
   }
 
+  /** Posts to the node that the last request has reached, and to no other. */
+  Json sendOnce(String path, Object body) throws IOException {
+    URI server = servers.get(current);
+    try {
+      return authorized(server, "POST", path, body, null, Duration.ZERO);
+    } catch (IllegalArgumentException e) {
+      throw new IOException(server + ": " + e, e);
+    }
+  }
+
   private Json authorized(
       URI server, String method, String path, Object body, String lease, Duration wait)
       throws IOException {

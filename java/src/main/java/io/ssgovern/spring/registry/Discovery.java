@@ -2,6 +2,7 @@ package io.ssgovern.spring.registry;
 
 import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.balancer.Endpoint;
+import io.ssgovern.spring.nodes.Followed;
 import io.ssgovern.spring.nodes.Follower;
 import java.util.Collections;
 import java.util.List;
@@ -32,9 +33,18 @@ public final class Discovery implements DiscoveryClient {
     return DEFAULT_ORDER - 1;
   }
 
+  /** An application that asks for instances most likely calls them with a client of its own. */
   @Override
   public List<ServiceInstance> getInstances(String service) {
-    Follower.Followed followed = follower.follow(service);
+    List<ServiceInstance> found = available(service);
+    if (follower.features.isFull && !found.isEmpty() && !service.equals(follower.caller.name)) {
+      follower.features.addBypass("DiscoveryClient", service);
+    }
+    return found;
+  }
+
+  private List<ServiceInstance> available(String service) {
+    Followed followed = follower.follow(service);
     followed.ready.join();
     return followed.now().instances.stream()
         .filter(each -> each.healthy)
@@ -73,7 +83,7 @@ public final class Discovery implements DiscoveryClient {
     @Override
     public Flux<ServiceInstance> getInstances(String service) {
       return Flux.defer(() -> Balancer.ready(blocking.follower.follow(service)).flux())
-          .thenMany(Flux.defer(() -> Flux.fromIterable(blocking.getInstances(service))));
+          .thenMany(Flux.defer(() -> Flux.fromIterable(blocking.available(service))));
     }
 
     @Override

@@ -1,7 +1,7 @@
 package io.ssgovern.spring.registry;
 
-import io.ssgovern.spring.nodes.Daemons;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.runtime.Daemons;
 import io.ssgovern.spring.settings.Libraries;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;

@@ -2,10 +2,10 @@ package io.ssgovern.spring.registry;
 
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.json.Json;
-import io.ssgovern.spring.nodes.Daemons;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.runtime.Daemons;
 import io.ssgovern.spring.settings.Leftovers;
 import io.ssgovern.spring.settings.Slips;
 import java.io.IOException;
@@ -221,6 +221,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     body.put("metadata", instance.getMetadata());
     body.put("ttl_ms", settings.ttl().toMillis());
     registeredId = instance.getInstanceId();
+    follower.features.addIfFull("serves:" + instance.findHost() + ":" + instance.getPort());
     path = instances + Facts.quote(registeredId, "");
     nodes.send("PUT", path, body, lease, Duration.ZERO);
     isRegistered = true;

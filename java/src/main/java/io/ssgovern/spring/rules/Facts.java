@@ -6,12 +6,15 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
+import java.util.regex.Pattern;
 
 /** A request as rules see it. Mirrors the SDK's {@code hooks/facts.py}. */
 public final class Facts {
+  private static final Pattern PARAMETER = Pattern.compile(";[^/]*");
+
   public final Message message;
   public final String caller;
-  final Map<String, String> labels;
+  public final Map<String, String> labels;
   public final String lane;
 
   /** The labels are those of the caller. */
@@ -25,10 +28,17 @@ public final class Facts {
   /** The parts that an HTTP library supplies. The path is decoded, and the query is not. */
   public static final class Message {
     public final String method;
-    final String path;
+    public final String path;
     final String query;
     final String ip;
     final Function<String, List<String>> headers;
+
+    /** A Dubbo call or a guarded method, as {@code INTERFACE/METHOD}; otherwise empty. */
+    private String rpc = "";
+
+    /** The path as the application's controllers see it, if that differs; otherwise null. */
+    private String mappedPath;
+
     private boolean isBound;
 
     /** {@code headers} returns all values of a header, and {@code query} may be null. */
@@ -50,9 +60,52 @@ public final class Facts {
 
     /** Returns the same call, made by a thread that is bound to a transaction of Seata. */
     public Message inTransaction() {
-      Message bound = new Message(method, path, query, ip, headers);
+      Message bound = copy();
       bound.isBound = true;
       return bound;
+    }
+
+    /** Returns the same message with a value for {@code rpc}. */
+    public Message ofRpc(String name) {
+      Message named = copy();
+      named.rpc = name;
+      return named;
+    }
+
+    /**
+     * Returns the same request, whose path also fits the patterns of the controller that it
+     * reaches. Spring ignores the context path and each {@code ;parameter}, and Spring 5 a closing
+     * slash.
+     */
+    public Message mapped(String contextPath) {
+      String inner = path.indexOf(';') < 0 ? path : PARAMETER.matcher(path).replaceAll("");
+      inner = inner.startsWith(contextPath) ? inner.substring(contextPath.length()) : inner;
+      inner =
+          inner.length() > 1 && inner.endsWith("/")
+              ? inner.substring(0, inner.length() - 1)
+              : inner;
+      if (inner.equals(path)) {
+        return this;
+      }
+      Message mapped = copy();
+      mapped.mappedPath = inner;
+      return mapped;
+    }
+
+    public String rpc() {
+      return rpc;
+    }
+
+    public String mappedPath() {
+      return mappedPath == null ? path : mappedPath;
+    }
+
+    private Message copy() {
+      Message copy = new Message(method, path, query, ip, headers);
+      copy.rpc = rpc;
+      copy.mappedPath = mappedPath;
+      copy.isBound = isBound;
+      return copy;
     }
 
     public boolean isInTransaction() {
@@ -106,7 +159,7 @@ public final class Facts {
       case "method":
         return facts -> present(facts.message.method);
       case "path":
-        return facts -> present(facts.message.path);
+        return facts -> present(facts.message.mappedPath());
       case "ip":
         return facts -> present(facts.message.ip);
       case "caller":
@@ -114,6 +167,7 @@ public final class Facts {
       case "lane":
         return facts -> present(facts.lane);
       case "rpc":
+        return facts -> present(facts.message.rpc);
       case "":
         return facts -> null;
       default:

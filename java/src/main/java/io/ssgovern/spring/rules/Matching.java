@@ -6,8 +6,10 @@ import java.net.InetAddress;
 import java.net.UnknownHostException;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.regex.Matcher;
@@ -33,11 +35,10 @@ public final class Matching {
 
   static Predicate<Facts> match(Json match) {
     List<Predicate<Facts>> tests = new ArrayList<>();
-    for (Map.Entry<String, Json> each : match.get("values").map(value -> value).entrySet()) {
-      Function<Facts, String> read = Facts.reader(each.getKey());
-      Predicate<String> test = patterns(each.getValue(), "path".equals(each.getKey()));
-      tests.add(facts -> test.test(read.apply(facts)));
-    }
+    match
+        .get("values")
+        .map(value -> value)
+        .forEach((key, each) -> tests.add(value(key, each.list(Json::text))));
     for (List<Predicate<Facts>> choices :
         Arrays.asList(
             match.get("ip").list(Matching::network), match.get("any").list(Matching::match))) {
@@ -45,28 +46,77 @@ public final class Matching {
         tests.add(anyOf(choices));
       }
     }
-    return allOf(tests).and(anyOf(match.get("none").list(Matching::match)).negate());
+    match.get("none").list(Matching::match).forEach(each -> tests.add(each.negate()));
+    return allOf(tests);
+  }
+
+  /** Returns a reader of the first pattern of rpc or path that a matching request fits, or null. */
+  static Function<Facts, String> matchedPattern(Json match) {
+    List<Function<Facts, String>> readers = new ArrayList<>();
+    for (String key : Arrays.asList("rpc", "path")) {
+      for (String each : match.get("values").get(key).list(Json::text)) {
+        Predicate<Facts> fits = value(key, Collections.singletonList(each));
+        readers.add(facts -> !each.startsWith("!") && fits.test(facts) ? each : null);
+      }
+    }
+    for (Json each : match.get("any").list(one -> one)) {
+      Predicate<Facts> fits = match(each);
+      Function<Facts, String> inner = matchedPattern(each);
+      readers.add(facts -> fits.test(facts) ? inner.apply(facts) : null);
+    }
+    return facts ->
+        readers.stream()
+            .map(each -> each.apply(facts))
+            .filter(Objects::nonNull)
+            .findFirst()
+            .orElse(null);
+  }
+
+  /** A path has two spellings. A pattern that fits either of them counts, also if it is negated. */
+  private static Predicate<Facts> value(String key, List<String> patterns) {
+    Function<Facts, String> read = Facts.reader(key);
+    boolean isPath = "path".equals(key);
+    return listed(
+        patterns,
+        pattern -> {
+          Predicate<String> fits = present(pattern, isPath);
+          Predicate<Facts> test = facts -> fits.test(read.apply(facts));
+          return isPath ? test.or(facts -> fits.test(otherPath(facts.message))) : test;
+        });
+  }
+
+  private static String otherPath(Facts.Message message) {
+    return message.path.equals(message.mappedPath()) ? null : message.path;
   }
 
   static Predicate<Map<String, String>> labels(Json conditions) {
     List<Predicate<Map<String, String>>> tests = new ArrayList<>();
     conditions
-        .map(each -> patterns(each, false))
+        .map(each -> patterns(each))
         .forEach((name, test) -> tests.add(labels -> test.test(labels.get(name))));
     return allOf(tests);
   }
 
   /** The predicate receives null for an absent value. */
-  static Predicate<String> patterns(Json patterns, boolean isPath) {
-    List<Predicate<String>> wanted = new ArrayList<>();
-    List<Predicate<String>> unwanted = new ArrayList<>();
-    for (String each : patterns.list(Json::text)) {
+  static Predicate<String> patterns(Json patterns) {
+    return listed(patterns.list(Json::text), each -> present(each, false));
+  }
+
+  private static <T> Predicate<T> listed(
+      List<String> patterns, Function<String, Predicate<T>> compile) {
+    List<Predicate<T>> wanted = new ArrayList<>();
+    List<Predicate<T>> unwanted = new ArrayList<>();
+    for (String each : patterns) {
       boolean isNegated = each.startsWith("!");
-      Predicate<String> test = pattern(isNegated ? each.substring(1) : each, isPath);
-      (isNegated ? unwanted : wanted).add(value -> value != null && test.test(value));
+      (isNegated ? unwanted : wanted).add(compile.apply(isNegated ? each.substring(1) : each));
     }
-    Predicate<String> allowed = anyOf(unwanted).negate();
+    Predicate<T> allowed = anyOf(unwanted).negate();
     return wanted.isEmpty() ? allowed : anyOf(wanted).and(allowed);
+  }
+
+  private static Predicate<String> present(String pattern, boolean isPath) {
+    Predicate<String> test = pattern(pattern, isPath);
+    return value -> value != null && test.test(value);
   }
 
   public static Predicate<String> whole(Pattern pattern) {

@@ -3,13 +3,13 @@ package io.ssgovern.spring.rules;
 import io.ssgovern.spring.json.Json;
 import java.util.ArrayList;
 import java.util.Arrays;
-import java.util.Base64;
 import java.util.List;
 import java.util.Map;
 import java.util.function.DoubleSupplier;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.function.ToDoubleFunction;
+import java.util.stream.Stream;
 
 /** The rules of one service that are in force at one time. Mirrors {@code sdk/calls/plans.py}. */
 public final class Rules {
@@ -53,21 +53,30 @@ public final class Rules {
     }
   }
 
-  /** A switch that is on, with its answer. */
+  /** A switch that is on. */
   public static final class Switch {
-    public final String id;
     public final Predicate<Facts> match;
-    public final int status;
-    public final Map<String, String> headers;
-    public final byte[] body;
+    public final Refusal refusal;
 
-    Switch(
-        String id, Predicate<Facts> match, int status, Map<String, String> headers, byte[] body) {
-      this.id = id;
-      this.match = match;
-      this.status = status;
-      this.headers = headers;
-      this.body = body;
+    Switch(Json rule) {
+      match = match(rule);
+      refusal = new Refusal("switch", rule.text("id"), Answer.read(rule), rule.text("fallback"));
+    }
+  }
+
+  /** The fault that a route injects into a share of its calls. */
+  public static final class Fault {
+    public final double share;
+    public final double delayS;
+
+    /** Null if the call is only delayed. */
+    public final Refusal refusal;
+
+    Fault(String rule, Json fault) {
+      share = fault.number("share");
+      delayS = fault.number("delay_s");
+      Answer answer = Answer.read(fault.get("answer"));
+      refusal = answer == null ? null : new Refusal("fault", rule, answer, "");
     }
   }
 
@@ -86,15 +95,26 @@ public final class Rules {
     static final Side ANYWHERE = new Side(labels -> true, 1, "");
   }
 
-  static final class Route {
-    final Predicate<Facts> match;
+  /** A route. One without a split has a single side. */
+  public static final class Route {
+    public final String id;
+    public final Predicate<Facts> match;
+
+    /** Null if it injects none. */
+    public final Fault fault;
+
     final List<Side> sides;
     final Function<Facts, String> sticky;
 
-    Route(Predicate<Facts> match, List<Side> sides, Function<Facts, String> sticky) {
-      this.match = match;
-      this.sides = sides;
-      this.sticky = sticky;
+    Route(Json rule) {
+      id = rule.text("id");
+      match = match(rule);
+      fault = rule.get("fault").isNull() ? null : new Fault(id, rule.get("fault"));
+      String failing = fails(rule) ? id : "";
+      Function<Json, Side> side =
+          each -> new Side(Matching.labels(each.get("to")), each.number("weight"), failing);
+      sides = rule.get("split").list(side);
+      sticky = Facts.reader(rule.text("sticky"));
     }
   }
 
@@ -125,30 +145,50 @@ public final class Rules {
 
   /** A time-out that the rule does not set is infinite. */
   public static final class Call {
+    /** The SDK's default, which leaves its zone at 70% of 100 connections. */
+    private static final Call FULL =
+        new Call(Json.parse("{\"near\":\"zone\",\"by\":\"least-loaded\",\"spill_calls\":70}"));
+
+    private static final Call BASIC = new Call(Json.parse("{\"near\":\"zone\"}"));
+
     public final Predicate<Facts> match;
     public final boolean isNear;
     public final Function<Facts, String> hash;
+
+    /** For a call without a value to hash: least-loaded, round-robin, or else at random. */
+    public final String by;
+
+    /** The calls in flight at an instance of the caller's zone, from which other zones help. */
+    public final double spillCalls;
+
+    public final double warmupS;
     public final double timeoutS;
     public final double attemptTimeoutS;
     public final Retry retry;
 
-    Call(Predicate<Facts> match, boolean isNear, Function<Facts, String> hash, Json rule) {
-      this.match = match;
-      this.isNear = isNear;
-      this.hash = hash;
+    Call(Json rule) {
+      match = match(rule);
+      isNear = "zone".equals(rule.text("near"));
+      hash = Facts.reader(rule.text("hash"));
+      by = rule.text("by");
+      spillCalls = rule.number("spill_calls", Double.POSITIVE_INFINITY);
+      warmupS = rule.number("warmup_s", 0);
       timeoutS = seconds(rule, "timeout_ms");
       attemptTimeoutS = seconds(rule, "attempt_timeout_ms");
       retry = rule.get("retry").isNull() ? Retry.DEFAULT : readRetry(rule.get("retry"));
     }
-
-    public static final Call DEFAULT = new Call(facts -> true, true, facts -> null, new Json(null));
   }
 
   public final List<Lane> lanes;
   public final List<Switch> switches;
   public final List<Route> routes;
   public final List<Call> calls;
+  public final List<LimitRule> limits;
+  public final List<BreakerRule> breakers;
   public final List<String> sentLabels;
+
+  /** Whether the node has sent the rules of the mode full, which brings the SDK's defaults. */
+  public final boolean isFull;
 
   /** Why rules are skipped. A rule without one of its conditions would match too much. */
   public final List<String> faults = new ArrayList<>();
@@ -160,9 +200,12 @@ public final class Rules {
   public Rules(Json rules, long nowMs) {
     this.nowMs = nowMs;
     lanes = inForce(rules.get("lanes"), Rules::readLane);
-    switches = inForce(rules.get("switches"), Rules::readSwitch);
-    routes = inForce(rules.get("routes"), Rules::readRoute);
-    calls = inForce(rules.get("calls"), Rules::readCall);
+    switches = inForce(rules.get("switches"), Switch::new);
+    routes = inForce(rules.get("routes"), Route::new);
+    calls = inForce(rules.get("calls"), Call::new);
+    limits = inForce(rules.get("limits"), LimitRule::new);
+    breakers = inForce(rules.get("breakers"), BreakerRule::new);
+    isFull = rules.flag("full");
     sentLabels = rules.get("sent_labels").list(Json::text);
   }
 
@@ -184,6 +227,20 @@ public final class Rules {
       }
     }
     return "";
+  }
+
+  /** Returns the names of the fallbacks in these rules. */
+  public Stream<String> fallbacks() {
+    return Stream.concat(
+            switches.stream().map(each -> each.refusal),
+            breakers.stream().map(each -> each.refusal))
+        .map(each -> each.fallback)
+        .filter(each -> !each.isEmpty());
+  }
+
+  /** Returns the first call rule that matches, or the defaults. */
+  public Call plan(Facts facts) {
+    return first(calls, one -> one.match, facts, isFull ? Call.FULL : Call.BASIC);
   }
 
   /** Returns the side of the first route that matches. */
@@ -251,26 +308,8 @@ public final class Rules {
   }
 
   private static Entrance readEntrance(Json each) {
-    Predicate<String> at = Matching.patterns(each.get("at"), false);
+    Predicate<String> at = Matching.patterns(each.get("at"));
     return new Entrance(at, match(each), each.number("share"), Facts.reader(each.text("sticky")));
-  }
-
-  private static Switch readSwitch(Json rule) {
-    Map<String, String> headers = rule.get("headers").map(Json::text);
-    byte[] body = Base64.getDecoder().decode(rule.text("body"));
-    return new Switch(rule.text("id"), match(rule), (int) rule.number("status"), headers, body);
-  }
-
-  private static Route readRoute(Json rule) {
-    String failing = fails(rule) ? rule.text("id") : "";
-    Function<Json, Side> side =
-        each -> new Side(Matching.labels(each.get("to")), each.number("weight"), failing);
-    return new Route(match(rule), rule.get("split").list(side), Facts.reader(rule.text("sticky")));
-  }
-
-  private static Call readCall(Json rule) {
-    boolean isNear = "zone".equals(rule.text("near"));
-    return new Call(match(rule), isNear, Facts.reader(rule.text("hash")), rule);
   }
 
   private static Retry readRetry(Json retry) {

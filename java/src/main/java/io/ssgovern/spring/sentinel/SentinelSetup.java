@@ -42,6 +42,10 @@ import org.springframework.util.ReflectionUtils;
 public final class SentinelSetup {
   private static final String PREFIX = "spring.cloud.sentinel.";
   private static final String LIBRARY = "com.alibaba.csp.sentinel.";
+  private static final String BREAKERS = "com.alibaba.cloud.circuitbreaker.sentinel.";
+  private static final String BREAKERS_ON = "spring.cloud.circuitbreaker.sentinel.enabled";
+  private static final String RESILIENCE4J =
+      "org.springframework.cloud.circuitbreaker.resilience4j.Resilience4JCircuitBreakerFactory";
   private static final String GROUP = "SENTINEL_GROUP";
   private static final String DASHBOARD = "csp.sentinel.dashboard.server";
   private static final String PROJECT = "project.name";
@@ -84,6 +88,9 @@ public final class SentinelSetup {
       deriveDashboard();
       deriveSources(hasClass);
     }
+    if (hasClass.test(BREAKERS + "SentinelCircuitBreakerFactory") && hasClass.test(RESILIENCE4J)) {
+      keepResilience4j();
+    }
     if (!items.isEmpty()) {
       deriveLogin();
     }
@@ -114,6 +121,21 @@ public final class SentinelSetup {
             name, new RootBeanDefinition(SmartInitializingSingleton.class, () -> check));
   }
 
+  /** Sentinel's starter brings a factory of Spring Cloud's circuit breakers, which comes first. */
+  private void keepResilience4j() {
+    if (Settings.isSet(environment, BREAKERS_ON)) {
+      return;
+    } else if (Settings.isFull(environment)) {
+      derived.put(BREAKERS_ON, "false");
+    } else {
+      warnings.add(
+          "Sentinel replaces Resilience4j in Spring Cloud's circuit breakers: to keep Resilience4j,"
+              + " set "
+              + BREAKERS_ON
+              + "=false");
+    }
+  }
+
   private void deriveDashboard() {
     try {
       if (Settings.isSet(environment, PREFIX + "transport.dashboard")
@@ -137,12 +159,14 @@ public final class SentinelSetup {
     boolean hasAdapter =
         hasClass.test("com.alibaba.cloud.sentinel.gateway.SentinelGatewayAutoConfiguration");
     if (!hasClass.test(LIBRARY + "datasource.nacos.NacosDataSource")) {
-      warnings.add("Sentinel gets no rules: add com.alibaba.csp:sentinel-datasource-nacos");
+      if (!Settings.isFull(environment)) {
+        warnings.add("Sentinel gets no rules: add com.alibaba.csp:sentinel-datasource-nacos");
+      }
       return;
     } else if (hasTls && !environment.getProperty(NACOS_TLS, Boolean.class, false)) {
       warnings.add("Sentinel gets no rules from nodes with TLS: pass -D" + NACOS_TLS + "=true");
       return;
-    } else if (isGateway && !hasAdapter) {
+    } else if (isGateway && !hasAdapter && !Settings.isFull(environment)) {
       warnings.add(
           "Sentinel gets no rules for routes: add"
               + " com.alibaba.cloud:spring-cloud-alibaba-sentinel-gateway");

@@ -2,28 +2,39 @@ package io.ssgovern.spring.servers;
 
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.calls.GuardedCall;
+import io.ssgovern.spring.guards.Waits;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
+import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.threads.CallableLanes;
 import io.ssgovern.spring.threads.Current;
 import java.io.IOException;
 import java.util.Collections;
+import javax.servlet.AsyncEvent;
+import javax.servlet.AsyncListener;
 import javax.servlet.Filter;
 import javax.servlet.FilterChain;
 import javax.servlet.ServletException;
 import javax.servlet.ServletRequest;
 import javax.servlet.ServletResponse;
 import javax.servlet.http.HttpServletRequest;
+import javax.servlet.http.HttpServletResponse;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.core.annotation.Order;
+import org.springframework.core.env.Environment;
 
-/** Reads the lane of a servlet request under Spring 5. */
+/** Applies lanes and limits to a servlet request under Spring 5. */
 @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
 @Order(ServerHook.EARLY)
-final class JavaxServletHook extends ServerHook implements Filter {
-  JavaxServletHook(Follower follower, Registrar registrar, SsGovernProperties settings) {
-    super(follower, registrar, settings);
+final class JavaxServletHook extends HttpHook implements Filter {
+  JavaxServletHook(
+      Follower follower,
+      Registrar registrar,
+      SsGovernProperties settings,
+      Environment environment) {
+    super(follower, registrar, settings, environment);
   }
 
   @Override
@@ -37,11 +48,60 @@ final class JavaxServletHook extends ServerHook implements Filter {
             request.getQueryString(),
             request.getRemoteAddr(),
             name -> Collections.list(request.getHeaders(name)));
-    CallContext before = Current.swap(CallableLanes.follow(request, admit(message)));
+    CallContext context = CallableLanes.follow(request, admit(message));
+    GuardedCall call = limit(message, request.getContextPath(), context);
+    CallContext before = Current.swap(context);
     try {
-      chain.doFilter(request, response);
+      if (call == null || passes(call, (HttpServletResponse) response)) {
+        chain.doFilter(request, response);
+      }
     } finally {
       Current.swap(before);
+      if (call != null && request.isAsyncStarted()) {
+        request.getAsyncContext().addListener(new Ending(call));
+      } else if (call != null) {
+        call.end();
+      }
+    }
+  }
+
+  /** Waits for the limits, and answers a request that one of them rejects. */
+  private static boolean passes(GuardedCall call, HttpServletResponse response) throws IOException {
+    Waits.block(call);
+    if (call.refusal() == null) {
+      return true;
+    }
+    Answer answer = call.refusal().response();
+    response.setStatus(answer.status);
+    answer.headers.forEach(response::setHeader);
+    response.getOutputStream().write(answer.body);
+    return false;
+  }
+
+  /** An asynchronous request keeps its place until it completes, also after an error. */
+  private static final class Ending implements AsyncListener {
+    private final GuardedCall call;
+
+    Ending(GuardedCall call) {
+      this.call = call;
+    }
+
+    @Override
+    public void onComplete(AsyncEvent event) {
+      call.end();
+    }
+
+    @Override
+    public void onStartAsync(AsyncEvent event) {
+      event.getAsyncContext().addListener(this);
+    }
+
+    @Override
+    public void onTimeout(AsyncEvent event) {}
+
+    @Override
+    public void onError(AsyncEvent event) {
+      call.end();
     }
   }
 }

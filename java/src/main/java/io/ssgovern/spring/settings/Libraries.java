@@ -6,6 +6,7 @@ import org.springframework.util.ClassUtils;
 public final class Libraries {
   public static final String REACTIVE_GATEWAY =
       "org.springframework.cloud.gateway.filter.GlobalFilter";
+  public static final String SENTINEL = "com.alibaba.csp.sentinel.SphU";
   public static final String DUBBO_3 = "org.apache.dubbo.common.deploy.ApplicationDeployer";
 
   /** The gateway's bean that builds a route for every service. */

@@ -20,12 +20,19 @@ public final class Settings {
 
   private Settings() {}
 
-  /** Whether the starter is enabled, and one of its optional parts is turned on. */
+  /** Whether the starter is enabled, and one of its optional parts is on, as all are in full. */
   public static boolean isOn(Environment environment, String part) {
     Binder binder = Binder.get(environment);
-    return binder.bind(part, Boolean.class).orElse(false)
+    return binder.bind(part, Boolean.class).orElseGet(() -> isFull(environment))
         && binder.bind("ssgovern.enabled", Boolean.class).orElse(true)
         && binder.bind("spring.cloud.discovery.enabled", Boolean.class).orElse(true);
+  }
+
+  /** Whether the application has chosen {@code ssgovern.mode=full}. */
+  public static boolean isFull(Environment environment) {
+    SsGovernProperties.Mode mode =
+        Binder.get(environment).bind("ssgovern.mode", SsGovernProperties.Mode.class).orElse(null);
+    return mode == SsGovernProperties.Mode.FULL;
   }
 
   /** Returns a setting in any of Spring's spellings, or an empty text. */

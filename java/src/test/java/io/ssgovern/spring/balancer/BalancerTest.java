@@ -107,7 +107,7 @@ class BalancerTest extends Fixture {
     start();
     ServiceInstance chosen = Lanes.in("gray", this::choose).getServer();
     assertEquals("https://127.0.0.1:443", chosen.getUri().toString());
-    assertEquals("gray", Endpoint.headersOf(chosen).get("service-lane"));
+    assertEquals("gray", Endpoint.headersOf(chosen, "Feign").get("service-lane"));
     services.put("orders", Arrays.asList(1));
     waitUntil(() -> chosenPorts().equals(Collections.singleton(1)));
   }

@@ -6,12 +6,11 @@ import static org.junit.jupiter.api.Assertions.assertNull;
 
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.rules.Rules;
 import io.ssgovern.spring.rules.Sticky;
+import io.ssgovern.spring.runtime.FakeRuntime;
 import java.io.IOException;
-import java.nio.charset.StandardCharsets;
-import java.nio.file.Files;
-import java.nio.file.Paths;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
@@ -26,9 +25,7 @@ import org.junit.jupiter.api.TestFactory;
 /** The starter decides as the SDK's core does; tests/support/call_vectors.py describes the file. */
 class VectorsTest {
   private static Json vectors() throws IOException {
-    return Json.parse(
-        new String(
-            Files.readAllBytes(Paths.get("../tests/vectors/calls.json")), StandardCharsets.UTF_8));
+    return FakeRuntime.vectors("calls.json");
   }
 
   @Test
@@ -59,19 +56,20 @@ class VectorsTest {
   private static void retry(Json scene) {
     Target target = new Target(scene.get("service"), 0);
     Target.Caller caller = new Target.Caller(scene.text("caller"), Collections.emptyMap());
-    Outcomes outcomes = new Outcomes();
-    double[] nowS = {1000};
+    FakeRuntime runtime = new FakeRuntime();
+    Callee callee = new Callee(runtime.guard(Guard.Place.OUTGOING, target.rules));
     for (Json each : scene.get("cases").list(one -> one)) {
       DoubleSupplier random = () -> each.number("random");
       CallContext context = target.admit(caller, message(each.get("served")), true, random);
-      Attempts call = new Attempts("orders", null, () -> nowS[0], random);
+      Attempts call = new Attempts("orders", null);
+      runtime.random = each.number("random");
       Target.Decision decision = target.decide(caller, context, message(each.get("call")), random);
-      call.begin(decision, outcomes, context.attempt);
+      call.begin(decision, callee, context.attempt);
       String name = Json.write(each);
       for (Json attempt : each.get("attempts").list(one -> one)) {
-        assertEquals(attempt.text("chosen"), call.choose(target, caller).id, name);
+        assertEquals(attempt.text("chosen"), call.choose(target).id, name);
         assertEquals(attempt.get("headers").map(Json::text), call.headers(), name);
-        nowS[0] += attempt.number("took_s");
+        runtime.nowS += attempt.number("took_s");
         Object outcome = attempt.get("outcome").value;
         boolean hasBody = each.flag("has_body");
         long pauseMs =
@@ -81,8 +79,9 @@ class VectorsTest {
                     (int) attempt.number("outcome"), attempt.text("retry_after"), hasBody);
         boolean isLast = attempt.get("pause_ms").isNull();
         assertEquals(isLast ? Attempts.NO_RETRY : (long) attempt.number("pause_ms"), pauseMs, name);
-        nowS[0] += Math.max(0, pauseMs) / 1000.0;
+        runtime.nowS += Math.max(0, pauseMs) / 1000.0;
       }
+      call.end();
     }
   }
 
@@ -106,7 +105,7 @@ class VectorsTest {
     Json expected = vector.get("expected");
     String name = Json.write(vector);
     assertEquals(expected.text("lane"), decision.lane, name);
-    Target.Refusal refusal = decision.refusal;
+    Refusal refusal = decision.refusal;
     if (!expected.get("refusal").isNull()) {
       assertEquals(expected.text("refusal"), refusal == null ? null : refusal.kind, name);
       assertEquals(expected.text("rule"), refusal.rule, name);
@@ -115,7 +114,7 @@ class VectorsTest {
       return;
     }
     assertNull(refusal, name);
-    List<Target.Instance> allowed = decision.instances;
+    List<Target.Instance> allowed = decision.instances();
     List<String> ids = allowed.stream().map(one -> one.id).sorted().collect(Collectors.toList());
     assertEquals(expected.get("instances").list(Json::text), ids, name);
     String chosen = Rules.byWeight(allowed, one -> one.weight, vector.number("random")).id;
@@ -123,7 +122,7 @@ class VectorsTest {
     assertEquals(expected.get("headers").map(Json::text), decision.headers, name);
   }
 
-  private static Facts.Message message(Json request) {
+  static Facts.Message message(Json request) {
     Map<String, List<String>> headers =
         request.get("headers").map(each -> Arrays.asList(each.text()));
     return new Facts.Message(

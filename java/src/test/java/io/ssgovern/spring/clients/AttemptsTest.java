@@ -1,7 +1,6 @@
 package io.ssgovern.spring.clients;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
-import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
@@ -13,11 +12,13 @@ import io.ssgovern.spring.FeignAttempts;
 import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.calls.Callee;
 import io.ssgovern.spring.calls.Failures;
-import io.ssgovern.spring.calls.Outcomes;
+import io.ssgovern.spring.calls.Guard;
 import io.ssgovern.spring.calls.Target;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.runtime.FakeRuntime;
 import java.io.IOException;
 import java.net.ConnectException;
 import java.net.SocketException;
@@ -39,8 +40,9 @@ class AttemptsTest {
   private static final Facts.Message GET =
       new Facts.Message("GET", "/", null, "", name -> Collections.emptyList());
 
-  private final Outcomes outcomes = new Outcomes();
-  private double nowS;
+  private final FakeRuntime runtime = new FakeRuntime();
+  private final Callee callee =
+      new Callee(runtime.guard(Guard.Place.OUTGOING, Target.UNKNOWN.rules));
 
   private static Target target(int attemptTimeoutMs) {
     List<Object> instances = new ArrayList<>();
@@ -54,13 +56,13 @@ class AttemptsTest {
   }
 
   private String choose(Attempts call, Target target) {
-    call.begin(target.decide(CALLER, CallContext.NONE, GET, () -> 0), outcomes, 1);
-    return call.choose(target, CALLER).id;
+    call.begin(target.decide(CALLER, CallContext.NONE, GET, () -> 0), callee, 1);
+    return call.choose(target).id;
   }
 
   /** Makes a call that prefers the instance a, and returns the instance of its first attempt. */
   private String call(boolean hangs) {
-    Attempts call = new Attempts("orders", null, () -> nowS, () -> 0);
+    Attempts call = new Attempts("orders", null);
     String chosen = choose(call, target(100));
     if (hangs && "a".equals(chosen)) {
       call.failed("timeout", true);
@@ -76,21 +78,21 @@ class AttemptsTest {
       assertEquals("a", call(true));
     }
     for (int pauseS : new int[] {5, 10, 20, 40, 60, 60}) {
-      nowS += pauseS - 1;
+      runtime.nowS += pauseS - 1;
       assertEquals("b", call(true));
-      nowS += 1;
+      runtime.nowS += 1;
       assertEquals("a", call(true));
     }
-    nowS += 60;
+    runtime.nowS += 60;
     assertEquals(Arrays.asList("a", "a", "a"), Arrays.asList(call(false), call(true), call(true)));
   }
 
   @Test
   void quietCallerLosesNoCallToAnInstanceThatHangs() {
-    for (; nowS < 30; nowS += 0.5) {
-      Attempts call = new Attempts("orders", null, () -> nowS, () -> 0);
+    for (; runtime.nowS < 1030; runtime.nowS += 0.5) {
+      Attempts call = new Attempts("orders", null);
       if ("a".equals(choose(call, target(100)))) {
-        assertTrue(call.failed("timeout", true) != Attempts.NO_RETRY, "at " + nowS);
+        assertTrue(call.failed("timeout", true) != Attempts.NO_RETRY, "at " + runtime.nowS);
       }
     }
   }
@@ -102,20 +104,11 @@ class AttemptsTest {
     Facts.Message put =
         new Facts.Message(
             "PUT", "/", null, "", name -> header.equals(name) ? xid : Collections.emptyList());
-    Attempts call = new Attempts("orders", null, () -> nowS, () -> 0);
+    Attempts call = new Attempts("orders", null);
     Target target = target(100);
-    call.begin(target.decide(CALLER, CallContext.NONE, put, () -> 0), outcomes, 1);
-    call.choose(target, CALLER);
+    call.begin(target.decide(CALLER, CallContext.NONE, put, () -> 0), callee, 1);
+    call.choose(target);
     assertEquals(isRetried, call.failed(error, true) != Attempts.NO_RETRY);
-  }
-
-  @Test
-  void budgetReturnsAfterItsWindow() {
-    for (int retries = 0; retries < 10; retries++) {
-      assertTrue(outcomes.spendRetry(0.2, -5));
-    }
-    assertFalse(outcomes.spendRetry(0.2, 4));
-    assertTrue(outcomes.spendRetry(0.2, 5));
   }
 
   @Test

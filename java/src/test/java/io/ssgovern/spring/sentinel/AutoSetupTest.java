@@ -196,6 +196,6 @@ class AutoSetupTest extends Fixture {
     all.putAll(Json.object(properties));
     StandardEnvironment environment = new StandardEnvironment();
     environment.getPropertySources().addFirst(new MapPropertySource("test", all));
-    return new SentinelSetup(environment, name -> true);
+    return new SentinelSetup(environment, name -> !name.contains("resilience4j"));
   }
 }

@@ -1,4 +1,4 @@
-package io.ssgovern.spring.nodes;
+package io.ssgovern.spring.runtime;
 
 import java.util.concurrent.ThreadFactory;
 

@@ -1,0 +1,232 @@
+package io.ssgovern.spring.calls;
+
+import io.ssgovern.spring.breakers.BreakerGroup;
+import io.ssgovern.spring.breakers.Circuit;
+import io.ssgovern.spring.limits.Bulkhead;
+import io.ssgovern.spring.limits.Limiter;
+import io.ssgovern.spring.limits.RateLimiter;
+import io.ssgovern.spring.rules.BreakerRule;
+import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.LimitRule;
+import io.ssgovern.spring.rules.Rules;
+import io.ssgovern.spring.runtime.CallRuntime;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Comparator;
+import java.util.HashMap;
+import java.util.HashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.concurrent.atomic.LongAdder;
+import java.util.function.Consumer;
+import java.util.function.Function;
+import java.util.stream.Collectors;
+
+/**
+ * The switches, limits, breakers and faults of one name, with their counters. Mirrors the SDK's
+ * {@code calls/guard.py} and a part of {@code calls/target.py}.
+ *
+ * <p>No I/O. Safe for any thread. Invariant: once {@link #configure} returns, every new call obeys
+ * the new rules, and a rule that stays keeps its counters.
+ */
+public final class Guard {
+  /** Where a guard stands, which decides the rules that it applies. */
+  public enum Place {
+    /** In front of this process's own service. */
+    INCOMING,
+    /** In front of the calls to another service. */
+    OUTGOING,
+    /**
+     * Around a piece of code. No process of ours is at the other end, so the caller applies the
+     * callee's limits too, and the rules for all services do not apply.
+     */
+    BLOCK
+  }
+
+  /** One limit with its counters. */
+  static final class Limit {
+    private static final double LOG_EVERY_S = 60;
+
+    final Limiter limiter;
+    final LongAdder rejected = new LongAdder();
+    volatile LimitRule rule;
+    private volatile double loggedS = Double.NEGATIVE_INFINITY;
+
+    Limit(Limiter limiter) {
+      this.limiter = limiter;
+    }
+
+    boolean isLogDue(double nowS) {
+      boolean isDue = nowS - loggedS >= LOG_EVERY_S;
+      if (isDue) {
+        loggedS = nowS;
+      }
+      return isDue;
+    }
+  }
+
+  /** The rules of one revision. A call keeps the plan with which it has begun. */
+  static final class Plan {
+    final List<Rules.Switch> switches = new ArrayList<>();
+    final List<Rules.Route> routes = new ArrayList<>();
+    final List<Limit> limits = new ArrayList<>();
+    final List<BreakerGroup> ofService = new ArrayList<>();
+    final List<BreakerGroup> ofMethods = new ArrayList<>();
+
+    /** The last one is the default, which matches every call. */
+    final List<BreakerGroup> ofInstances = new ArrayList<>();
+  }
+
+  public final String name;
+  final CallRuntime runtime;
+  volatile Plan plan = new Plan();
+
+  /** Whether there are instances to which {@code probe.http} can be sent. */
+  volatile boolean hasInstances;
+
+  private final Place place;
+  private final Function<LimitRule, Limiter> shared;
+  private final Consumer<Circuit> httpProbes;
+  private Map<List<Object>, Limit> limits = new HashMap<>();
+  private volatile Map<List<Object>, BreakerGroup> breakers = new HashMap<>();
+
+  /**
+   * Creates a guard without rules.
+   *
+   * @param shared creates the limiter of a shared limit
+   * @param httpProbes receives, perhaps repeatedly, each open circuit whose rule has probe.http
+   */
+  public Guard(
+      String name,
+      Place place,
+      CallRuntime runtime,
+      Function<LimitRule, Limiter> shared,
+      Consumer<Circuit> httpProbes) {
+    this.name = name;
+    this.place = place;
+    this.runtime = runtime;
+    this.shared = shared;
+    this.httpProbes = httpProbes;
+    configure(Target.UNKNOWN.rules);
+  }
+
+  /** Starts a call without a time-out. */
+  public GuardedCall begin(Facts facts) {
+    return new GuardedCall(this, facts, "", Double.POSITIVE_INFINITY, false);
+  }
+
+  /** Whether any limit is in force. */
+  public boolean hasLimits() {
+    return !plan.limits.isEmpty();
+  }
+
+  /** Returns the ids of the limits and breakers in force. */
+  public synchronized Set<String> ruleIds() {
+    Set<String> ids = new HashSet<>();
+    limits.values().forEach(each -> ids.add(each.rule.id));
+    breakers.values().forEach(each -> ids.add(each.rule().id));
+    return ids;
+  }
+
+  /** Whether a circuit is open, and its rule is in force and asks for HTTP probes. */
+  public boolean wantsHttpProbes(Circuit circuit) {
+    return breakers.containsValue(circuit.group)
+        && circuit.group.opened().get(circuit.key) == circuit
+        && !circuit.group.rule().probeHttp.isEmpty();
+  }
+
+  /** Obeys these rules from the next call on. */
+  public synchronized void configure(Rules rules) {
+    Plan next = new Plan();
+    rules.switches.stream().filter(each -> applies(each.refusal.rule)).forEach(next.switches::add);
+    if (rules.routes.stream().anyMatch(each -> each.fault != null)) {
+      rules.routes.stream().filter(each -> applies(each.id)).forEach(next.routes::add);
+    }
+    planLimits(rules, next);
+    planBreakers(rules, next);
+    plan = next;
+    breakers.values().forEach(group -> group.opened().values().forEach(this::maybeProbe));
+  }
+
+  private boolean applies(String id) {
+    return place != Place.BLOCK || !id.startsWith("*.");
+  }
+
+  private boolean applies(LimitRule rule) {
+    return place == Place.BLOCK
+        ? applies(rule.id) && !"gateway".equals(rule.at)
+        : (place == Place.INCOMING) == "callee".equals(rule.at);
+  }
+
+  /** Limits apply in this order: concurrency, adaptive, rate. */
+  private void planLimits(Rules rules, Plan next) {
+    List<LimitRule> own = rules.limits.stream().filter(this::applies).collect(Collectors.toList());
+    own.sort(Comparator.comparing(LimitRule::isRate).thenComparing(LimitRule::isAdaptive));
+    Map<List<Object>, Limit> gone = limits;
+    limits = new HashMap<>();
+    for (LimitRule rule : own) {
+      List<Object> identity = Arrays.asList(rule.id, rule.isRate(), rule.by, rule.isShared);
+      Limit limit = gone.remove(identity);
+      if (limit != null) {
+        limit.limiter.configure(rule, runtime.nowS());
+      } else if (rule.isRate()) {
+        limit = new Limit(rule.isShared ? shared.apply(rule) : new RateLimiter(rule));
+      } else {
+        limit = new Limit(new Bulkhead(rule));
+      }
+      limit.rule = rule;
+      limits.put(identity, limit);
+      next.limits.add(limit);
+    }
+    gone.values().forEach(each -> each.limiter.close());
+  }
+
+  private void planBreakers(Rules rules, Plan next) {
+    List<BreakerRule> own = new ArrayList<>(rules.breakers);
+    own.removeIf(each -> !applies(each.id));
+    if (place == Place.OUTGOING) {
+      own.add(rules.isFull ? BreakerRule.DEFAULT_EJECTION : BreakerRule.BASIC_EJECTION);
+    }
+    Map<List<Object>, BreakerGroup> kept = new HashMap<>();
+    for (BreakerRule rule : own) {
+      List<Object> identity = Arrays.asList(rule.id, rule.level);
+      BreakerGroup group =
+          breakers.getOrDefault(identity, new BreakerGroup(rule, this::onTransition));
+      group.configure(rule);
+      kept.put(identity, group);
+      if ("method".equals(rule.level)) {
+        next.ofMethods.add(group);
+      } else {
+        // A block is its own only instance.
+        (isOfInstances(rule) ? next.ofInstances : next.ofService).add(group);
+      }
+    }
+    breakers = kept;
+  }
+
+  private boolean isOfInstances(BreakerRule rule) {
+    return place == Place.OUTGOING && "instance".equals(rule.level);
+  }
+
+  private void onTransition(Circuit circuit, String reason) {
+    BreakerRule rule = circuit.group.rule();
+    boolean isInstance = isOfInstances(rule);
+    String subject = isInstance ? "instance " : "breaker of ";
+    subject = name + ": " + subject + (circuit.key.isEmpty() ? "the service" : circuit.key);
+    String cause = ": " + reason + " (rule " + rule.id + ")";
+    if (circuit.permit() == Circuit.NO_PERMIT) {
+      String state = isInstance ? " is ejected for " : " is open for ";
+      runtime.warn(subject + state + circuit.openForS() + " s" + cause);
+      maybeProbe(circuit);
+    } else {
+      runtime.info(subject + (isInstance ? " is back" : " is closed") + cause);
+    }
+  }
+
+  private void maybeProbe(Circuit circuit) {
+    if (place == Place.OUTGOING && !circuit.group.rule().probeHttp.isEmpty()) {
+      httpProbes.accept(circuit);
+    }
+  }
+}

@@ -1,0 +1,97 @@
+package io.ssgovern.spring.nodes;
+
+import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.settings.Settings;
+import java.util.Collections;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.concurrent.ConcurrentHashMap;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+
+/**
+ * What this process obeys and where it cannot, from which nodes compute the status of each rule.
+ * {@code sdk/rules/enforcers/reports.py} reads these words.
+ */
+public final class Features {
+  private static final Log LOG = LogFactory.getLog(Features.class);
+
+  /** The nodes accept only a short list, so further names of one kind are reported as {@code *}. */
+  private static final int NAMES_MAX = 3;
+
+  private static final int NAME_CHARS_MAX = 64;
+
+  public final boolean isFull;
+
+  private final boolean obeysAttempts;
+  private final Runnable onChange;
+  private final Set<String> words = ConcurrentHashMap.newKeySet();
+  private final Set<String> noted = ConcurrentHashMap.newKeySet();
+
+  Features(SsGovernProperties settings, Runnable onChange) {
+    this.onChange = onChange;
+    isFull = settings.mode() == SsGovernProperties.Mode.FULL;
+    obeysAttempts = settings.timeoutsAndRetries();
+    Collections.addAll(words, "lane", "switch", "route", "call");
+    if (obeysAttempts) {
+      Collections.addAll(words, "timeouts", "retries");
+    } else {
+      words.add("off:" + Settings.TIMEOUTS_AND_RETRIES);
+    }
+    if (isFull) {
+      words.add("full");
+    }
+  }
+
+  /** Reports that this process has a feature. */
+  public void add(String feature) {
+    if (words.add(feature)) {
+      onChange.run();
+    }
+  }
+
+  /** Reports a feature that only the mode full has. */
+  public void addIfFull(String feature) {
+    if (isFull) {
+      add(feature);
+    }
+  }
+
+  /** Reports that a client which makes calls cannot obey timeouts or retries. */
+  public void addLack(String feature, String client) {
+    String word = "no-" + feature + ":" + client;
+    if (obeysAttempts && noted.add(word)) {
+      LOG.warn("the " + feature + " of call rules do not apply to calls through " + client);
+      add(word);
+    }
+  }
+
+  /** Reports that the calls of a client may pass beside the limits and breakers of a service. */
+  public void addBypass(String client, String service) {
+    if (addNamed("beside:", client + ":", service) && isFull) {
+      LOG.warn("limits and breakers do not apply to calls of " + service + " through " + client);
+    }
+  }
+
+  /** Reports that a rule names a fallback which is no bean of this application. */
+  public void addMissingFallback(String name) {
+    if (addNamed("no-fallback:", "", name)) {
+      LOG.warn("a rule names the fallback " + name + ": add a CallFallback bean of that name");
+    }
+  }
+
+  Set<String> all() {
+    return new TreeSet<>(words);
+  }
+
+  private boolean addNamed(String kind, String detail, String name) {
+    if (!noted.add(kind + detail + name)) {
+      return false;
+    }
+    long named = words.stream().filter(each -> each.startsWith(kind)).count();
+    if (named <= NAMES_MAX) {
+      add(kind + detail + (named < NAMES_MAX && name.length() <= NAME_CHARS_MAX ? name : "*"));
+    }
+    return true;
+  }
+}

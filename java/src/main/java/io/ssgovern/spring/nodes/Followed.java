@@ -1,0 +1,125 @@
+package io.ssgovern.spring.nodes;
+
+import io.ssgovern.spring.calls.Callee;
+import io.ssgovern.spring.calls.Guard;
+import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.limits.SharedLimits;
+import io.ssgovern.spring.runtime.RealRuntime;
+import java.util.HashSet;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+
+/** One service that this process follows, with the counters that outlive each of its revisions. */
+public final class Followed {
+  /** Done once calls stop waiting for the first list, whether or not it has arrived. */
+  public final CompletableFuture<Void> ready = new CompletableFuture<>();
+
+  final String service;
+  final boolean isOwn;
+  volatile Target target = Target.UNKNOWN;
+  volatile boolean hadInstances;
+
+  /** The same name in another case, because Eureka's callers write ORDERS for orders. */
+  volatile Followed respelled;
+
+  volatile String tag = "";
+  String fault = "";
+
+  private final Follower follower;
+  private final SharedLimits shared;
+  private final Callee callee;
+
+  /** Null until some code is guarded under this name. */
+  private volatile Guard block;
+
+  private volatile boolean isGuarding;
+
+  Followed(Follower follower, String service, boolean isOwn) {
+    this.follower = follower;
+    this.service = service;
+    this.isOwn = isOwn;
+    isGuarding = isOwn;
+    shared = new SharedLimits(new Quota(follower, service, isOwn), RealRuntime.INSTANCE);
+    callee = new Callee(newGuard(isOwn ? Guard.Place.INCOMING : Guard.Place.OUTGOING));
+  }
+
+  /** Returns the instances and the rules that are in force now. */
+  public Target now() {
+    return meant().unexpired();
+  }
+
+  /** Returns the state for a call or a request, which must pass the callee's guard. */
+  public Callee callee() {
+    Followed meant = meant();
+    meant.unexpired();
+    if (!meant.isGuarding) {
+      meant.isGuarding = true;
+      follower.onRulesChanged(meant);
+    }
+    return meant.callee;
+  }
+
+  /** Returns the guard for code that is no call to an instance, such as a query of a database. */
+  public Guard block() {
+    unexpired();
+    return block == null ? addBlock() : block;
+  }
+
+  /** Returns the ids of the limits and breakers that this process has begun to apply. */
+  Set<String> enforcedRules() {
+    Set<String> ids = isGuarding ? callee.guard.ruleIds() : new HashSet<>();
+    if (block != null) {
+      ids.addAll(block.ruleIds());
+    }
+    return ids;
+  }
+
+  /** The guards change first, so that no call meets the new target with the old limits. */
+  synchronized void set(Target next) {
+    callee.guard.configure(next.rules);
+    if (block != null) {
+      block.configure(next.rules);
+    }
+    callee.list(next);
+    target = next;
+    hadInstances |= !next.instances.isEmpty();
+    follower.onRulesChanged(this);
+  }
+
+  private Followed meant() {
+    Followed other = hadInstances ? null : respelled;
+    return other != null && (other.hadInstances || target.rules.switches.isEmpty()) ? other : this;
+  }
+
+  private Target unexpired() {
+    long endsMs = target.rules.endsMs();
+    if (endsMs != Long.MAX_VALUE && System.currentTimeMillis() >= endsMs) {
+      synchronized (this) {
+        Target later = target.at(System.currentTimeMillis());
+        if (later != target) {
+          set(later);
+        }
+      }
+    }
+    return target;
+  }
+
+  private synchronized Guard addBlock() {
+    if (block == null) {
+      Guard added = newGuard(Guard.Place.BLOCK);
+      added.configure(target.rules);
+      block = added;
+      follower.onRulesChanged(this);
+    }
+    return block;
+  }
+
+  private Guard newGuard(Guard.Place place) {
+    return new Guard(
+        service,
+        place,
+        RealRuntime.INSTANCE,
+        shared::limiter,
+        open -> follower.probes.start(callee, open));
+  }
+}

@@ -1,0 +1,37 @@
+package io.ssgovern.spring.runtime;
+
+import java.util.concurrent.ThreadLocalRandom;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+
+/** The JVM's clock and random numbers, and the application's log. */
+public final class RealRuntime implements CallRuntime {
+  public static final CallRuntime INSTANCE = new RealRuntime();
+
+  private static final Log LOG = LogFactory.getLog("io.ssgovern.spring.calls");
+
+  /** Counting from here keeps the times small, and so precise. */
+  private final long startNs = System.nanoTime();
+
+  private RealRuntime() {}
+
+  @Override
+  public double nowS() {
+    return (System.nanoTime() - startNs) * 1e-9;
+  }
+
+  @Override
+  public double random() {
+    return ThreadLocalRandom.current().nextDouble();
+  }
+
+  @Override
+  public void warn(String text) {
+    LOG.warn(text);
+  }
+
+  @Override
+  public void info(String text) {
+    LOG.info(text);
+  }
+}

@@ -1,0 +1,142 @@
+package io.ssgovern.spring.sentinel;
+
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.Follower;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.stream.Stream;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.beans.BeanWrapper;
+import org.springframework.beans.BeanWrapperImpl;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.FactoryBean;
+import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
+
+/**
+ * Takes each limit and breaker out of Sentinel once the starter applies it in this process.
+ *
+ * <p>The nodes keep translating every rule, because other instances of the application may not be
+ * upgraded yet. Each translation names its rule, so this filters what the data sources read. A rule
+ * for a name that no client of the starter calls stays in Sentinel, where code may guard that name.
+ *
+ * <p>Invariant: a rule leaves Sentinel only after the starter has begun to apply it.
+ */
+final class SentinelHandover implements BeanPostProcessor {
+  /** The member that {@code capabilities/rules/java/} adds to each translation. */
+  private static final String MARK = "ssgRule";
+
+  private static final Log LOG = LogFactory.getLog(SentinelHandover.class);
+
+  /** A data source converts a text and stores the rules in two steps, which may undo a change. */
+  private static final double RECHECK_S = 0.5;
+
+  private final BeanFactory beans;
+  private final Map<String, Sieve> sieves = new ConcurrentHashMap<>();
+
+  SentinelHandover(BeanFactory beans) {
+    this.beans = beans;
+  }
+
+  @Override
+  public Object postProcessBeforeInitialization(Object bean, String name) {
+    if (bean instanceof FactoryBean && name.endsWith("-sentinel-nacos-datasource")) {
+      BeanWrapper factory = new BeanWrapperImpl(bean);
+      Class<?>[] types = {factory.getPropertyType("converter")};
+      Sieve sieve =
+          new Sieve(name, factory.getPropertyValue("converter"), beans.getBean(Follower.class));
+      sieves.put(name, sieve);
+      factory.setPropertyValue(
+          "converter", Proxy.newProxyInstance(types[0].getClassLoader(), types, sieve));
+      sieve.follower.listen(target -> sieve.follower.later(0, sieve::reload));
+    }
+    return bean;
+  }
+
+  /** Spring also passes the data source that a factory creates, under the factory's name. */
+  @Override
+  public Object postProcessAfterInitialization(Object bean, String name) {
+    Sieve sieve = sieves.get(name);
+    if (sieve != null && !(bean instanceof FactoryBean)) {
+      sieve.property = call(bean, "getProperty");
+      sieve.store();
+    }
+    return bean;
+  }
+
+  /** Returns a list of Sentinel's rules without the translations of some of ours. */
+  static String without(String text, Set<String> ids) {
+    if (text == null || !text.contains(MARK)) {
+      return text;
+    }
+    List<Json> kept = Json.parse(text).list(each -> each);
+    return kept.removeIf(each -> ids.contains(each.text(MARK))) ? Json.write(kept) : text;
+  }
+
+  /** Stands in for the converter of one data source. */
+  private static final class Sieve implements InvocationHandler {
+    final Follower follower;
+
+    /** Holds the rules of the data source. Null while that is starting. */
+    volatile Object property;
+
+    private final String source;
+    private final Object converter;
+    private String received;
+    private String passed;
+
+    Sieve(String source, Object converter, Follower follower) {
+      this.source = source;
+      this.converter = converter;
+      this.follower = follower;
+    }
+
+    @Override
+    public Object invoke(Object proxy, Method method, Object[] arguments) {
+      if (!"convert".equals(method.getName())) {
+        return ReflectionUtils.invokeMethod(method, converter, arguments);
+      }
+      follower.later(RECHECK_S, this::store);
+      synchronized (this) {
+        received = (String) arguments[0];
+        passed = without(received, follower.enforcedRules());
+        return ReflectionUtils.invokeMethod(method, converter, passed);
+      }
+    }
+
+    synchronized void reload() {
+      if (!Objects.equals(passed, without(received, follower.enforcedRules()))) {
+        store();
+      }
+    }
+
+    /** Sentinel ignores rules that equal its present ones, so their counts stay. */
+    synchronized void store() {
+      if (property == null || received == null || !received.contains(MARK)) {
+        return;
+      }
+      try {
+        passed = without(received, follower.enforcedRules());
+        call(property, "updateValue", call(converter, "convert", passed));
+      } catch (RuntimeException e) {
+        LOG.error(
+            "cannot take the starter's rules out of " + source + ", so both may apply them", e);
+      }
+    }
+  }
+
+  private static Object call(Object target, String name, Object... arguments) {
+    Class<?>[] types = Stream.of(arguments).map(each -> Object.class).toArray(Class<?>[]::new);
+    Method method = ClassUtils.getMethod(target.getClass(), name, types);
+    ReflectionUtils.makeAccessible(method);
+    return ReflectionUtils.invokeMethod(method, target, arguments);
+  }
+}

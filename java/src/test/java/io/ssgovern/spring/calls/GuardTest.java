@@ -1,0 +1,197 @@
+package io.ssgovern.spring.calls;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNotNull;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+
+import io.ssgovern.spring.guards.Waits;
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Rules;
+import io.ssgovern.spring.runtime.FakeRuntime;
+import java.util.Collections;
+import java.util.concurrent.Callable;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.BooleanSupplier;
+import java.util.stream.IntStream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.junit.jupiter.params.provider.ValueSource;
+
+/** What the vectors cannot show: threads, changes of rules, blocks, and Spring's paths. */
+@Timeout(120)
+class GuardTest {
+  private static final String REJECTS = "'wait_s':0,'answer':{'status':429}";
+  private static final String BREAKER =
+      "'status':['5xx'],'in_a_row':1,'of_at_least':1,'within_s':10,'open_for_s':5,'longest_s':5,"
+          + "'probe_calls':1,'probe_every_s':1,'never_more_than':0.5";
+
+  private final FakeRuntime runtime = new FakeRuntime();
+
+  private static Rules rules(String kind, String... rules) {
+    String text = "{'" + kind + "':[{" + String.join("},{", rules) + "}]}";
+    return new Rules(Json.parse(text.replace('\'', '"')), 0);
+  }
+
+  private static Rules rate(int calls) {
+    return rules(
+        "limits",
+        "'at':'callee','rate':{'per_s':1,'calls':" + calls + ",'burst':" + calls + "}," + REJECTS);
+  }
+
+  private static Facts facts(String path, String contextPath) {
+    Facts.Message request = new Facts.Message("GET", path, "", "", name -> Collections.emptyList());
+    return CallContext.factsOf(request.mapped(contextPath), "");
+  }
+
+  private static GuardedCall begin(Guard guard) {
+    return guard.begin(facts("/", ""));
+  }
+
+  /** Returns how many of 8 times 500 tries succeed. */
+  private static int inThreads(BooleanSupplier attempt) throws InterruptedException {
+    AtomicInteger successes = new AtomicInteger();
+    Callable<Object> work =
+        () ->
+            successes.addAndGet(
+                (int) IntStream.range(0, 500).filter(any -> attempt.getAsBoolean()).count());
+    ExecutorService threads = Executors.newFixedThreadPool(8);
+    threads.invokeAll(Collections.nCopies(8, work));
+    threads.shutdown();
+    return successes.get();
+  }
+
+  @Test
+  void threadsShareExactlyOneBurst() throws InterruptedException {
+    Guard guard = runtime.guard(Guard.Place.INCOMING, rate(1000));
+    assertEquals(1000, inThreads(() -> begin(guard).refusal() == null));
+  }
+
+  @Test
+  void usedTokensStayUsedWhenTheRateChanges() throws InterruptedException {
+    Guard guard = runtime.guard(Guard.Place.INCOMING, rate(10));
+    assertEquals(10, inThreads(() -> begin(guard).refusal() == null));
+    guard.configure(rate(25));
+    assertEquals(15, inThreads(() -> begin(guard).refusal() == null));
+  }
+
+  @ParameterizedTest
+  @ValueSource(booleans = {false, true})
+  void waitingThreadsNeverExceedTheConcurrencyAndLeaveNoPlaceTaken(boolean isReactive)
+      throws InterruptedException {
+    Guard guard =
+        runtime.guard(
+            Guard.Place.INCOMING, rules("limits", "'at':'callee','concurrency':2,'wait_s':100"));
+    AtomicInteger running = new AtomicInteger();
+    BooleanSupplier served =
+        () -> {
+          GuardedCall call = begin(guard);
+          if (isReactive) {
+            Waits.reactive(call).block();
+          } else {
+            Waits.block(call);
+          }
+          boolean fits = running.incrementAndGet() <= 2;
+          running.decrementAndGet();
+          call.end();
+          return fits && call.refusal() == null;
+        };
+    assertEquals(4000, inThreads(served));
+    assertTrue(begin(guard).ticket() == null && begin(guard).ticket() == null);
+  }
+
+  @Test
+  void removedLimitReleasesItsQueue() {
+    Guard guard =
+        runtime.guard(
+            Guard.Place.INCOMING, rules("limits", "'at':'callee','concurrency':0,'wait_s':100"));
+    GuardedCall call = begin(guard);
+    guard.configure(Target.UNKNOWN.rules);
+    Waits.block(call);
+    assertNull(call.refusal());
+  }
+
+  @Test
+  void threadThatMustNotWaitIsRejectedAndKeepsNoToken() {
+    String paced =
+        "'at':'callee','rate':{'per_s':1,'calls':1,'burst':1},'wait_s':1,'answer':{'status':429}";
+    Guard guard = runtime.guard(Guard.Place.INCOMING, rules("limits", paced));
+    begin(guard);
+    GuardedCall hurried = begin(guard);
+    hurried.skipWaits();
+    assertEquals("limit", hurried.refusal().kind);
+    assertNotNull(begin(guard).ticket());
+  }
+
+  @Test
+  void blockIsItsOwnInstanceAndIgnoresTheRulesOfAllServices() throws InterruptedException {
+    Guard guard =
+        runtime.guard(
+            Guard.Place.BLOCK,
+            rules("breakers", "'id':'*.breaker#1','level':'service'," + BREAKER));
+    begin(guard).end(500, null);
+    assertNull(begin(guard).refusal());
+    guard.configure(rules("breakers", "'id':'redis.breaker#1','level':'instance'," + BREAKER));
+    begin(guard).end(500, null);
+    assertEquals("breaker", begin(guard).refusal().kind);
+    runtime.nowS += 5;
+    assertEquals(1, inThreads(() -> begin(guard).refusal() == null));
+    guard.configure(rate(1));
+    assertEquals(1, inThreads(() -> begin(guard).refusal() == null));
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "/orders,/shop/orders,true",
+    "/shop/orders,/shop/orders,true",
+    "/orders,/shop/orders;a=1/,true",
+    "/orders,/shop/other,false",
+    "!/ping,/shop/ping,false"
+  })
+  void limitFitsEverySpellingThatReachesTheController(
+      String pattern, String path, boolean isLimited) {
+    String match = "'match':{'values':{'path':['" + pattern + "']}},";
+    Guard guard =
+        runtime.guard(
+            Guard.Place.INCOMING,
+            rules("limits", match + "'at':'callee','concurrency':0," + REJECTS));
+    assertEquals(isLimited, guard.begin(facts(path, "/shop")).refusal() != null);
+  }
+
+  @Test
+  void roundRobinKeepsToTheWeights() {
+    String instance = "{'healthy':true,'port':1,'id':";
+    String text =
+        "{'instances':["
+            + instance
+            + "'a','weight':1},"
+            + instance
+            + "'b','weight':2}],'rules':{'calls':[{'by':'round-robin'}]}}";
+    Target target = new Target(Json.parse(text.replace('\'', '"')), 0);
+    Callee callee = new Callee(runtime.guard(Guard.Place.OUTGOING, target.rules));
+    Target.Caller caller = new Target.Caller("web", Collections.emptyMap());
+    StringBuilder chosen = new StringBuilder();
+    while (chosen.length() < 9) {
+      Attempts call = new Attempts("orders", null);
+      call.begin(target.decide(caller, CallContext.NONE, Facts.Message.NONE, () -> 0), callee, 1);
+      chosen.append(call.choose(target).id);
+    }
+    assertEquals("babbabbab", chosen.toString());
+  }
+
+  @Test
+  void retryBudgetReturnsAfterItsWindow() {
+    Callee callee = new Callee(runtime.guard(Guard.Place.OUTGOING, Target.UNKNOWN.rules));
+    for (int retries = 0; retries < 10; retries++) {
+      assertTrue(callee.spendRetry(0.2, -5));
+    }
+    assertFalse(callee.spendRetry(0.2, 4));
+    assertTrue(callee.spendRetry(0.2, 5));
+  }
+}

@@ -1,0 +1,115 @@
+"""Judges what is particular to a Spring application with our starter. Pure.
+
+With `ssgovern.mode=full`, the starter applies limits and breakers itself, and takes them out of the
+application's Sentinel. Invariant: a process enforces a rule only if all its known clients do.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Sequence
+
+from ssgovern.capabilities.rules.enforcement import of_sentinel
+from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
+from ssgovern.capabilities.rules.enforcement.status import ProcessStatus
+from ssgovern.model import Instance
+from ssgovern.model.instance import is_of_dubbo
+from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.rules.enforcers import reports
+from ssgovern.sdk.rules.enforcers.starter import BASIC_STARTER, DUBBO_LANES, FULL
+from ssgovern.sdk.rules.language import roles
+from ssgovern.sdk.rules.language.model import (
+    TOO_MANY_REQUESTS,
+    BreakerRule,
+    LimitRule,
+    Rule,
+    SwitchRule,
+)
+
+
+def is_full(client: Subscriber) -> bool:
+    """Whether a client is a starter that applies limits and breakers."""
+    return FULL in client.features
+
+
+def calls_only_by_dubbo(client: Subscriber, evidence: ServiceEvidence) -> bool:
+    """Whether a starter follows a service only to guard the calls that Dubbo routes."""
+    is_all_dubbo = all(is_of_dubbo(each.metadata) for each in evidence.instances)
+    return is_all_dubbo and _calls_by_dubbo(client, evidence)
+
+
+def of_clients(
+    status: ProcessStatus, client: Subscriber, rule: Rule, evidence: ServiceEvidence
+) -> ProcessStatus:
+    """Lower the status of a calling starter if some of its clients do not obey a rule."""
+    if status.cause:
+        return status
+    bypassing = ", ".join(reports.bypassing_clients(client.features, evidence.service))
+    if not is_full(client):
+        is_of_sentinel = bypassing and isinstance(rule, LimitRule | BreakerRule)
+        return (
+            ProcessStatus(status.process, "sentinel-clients", bypassing)
+            if is_of_sentinel
+            else status
+        )
+    if _calls_by_dubbo(client, evidence):
+        if isinstance(rule, BreakerRule) and rule.level == "instance":
+            is_void = calls_only_by_dubbo(client, evidence)
+            return status._replace(
+                cause="dubbo-instances" if is_void else "dubbo-instances-in-part"
+            )
+        if _has_own_answer(rule):
+            return status._replace(cause="dubbo-answer")
+    fallback = rule.fallback if isinstance(rule, SwitchRule | BreakerRule) else ""
+    if fallback and reports.lacks_fallback(client.features, fallback):
+        return ProcessStatus(status.process, "no-fallback-bean", fallback)
+    # The balancer applies routes and switches to the calls of any client that asks it.
+    is_guarded = any(each.name != "mirror" for each in BASIC_STARTER.gaps_in(rule))
+    if bypassing and (is_guarded or "DiscoveryClient" in bypassing):
+        return ProcessStatus(status.process, "unguarded-client", bypassing)
+    return status
+
+
+def advise_mode(
+    status: ProcessStatus, application: str, evidence: ServiceEvidence
+) -> ProcessStatus:
+    """For a starter without Sentinel, name the setting instead of a missing data source."""
+    is_absent = status.cause in ("no-data-source", "not-for-sentinel")
+    if is_absent and not of_sentinel.has_sentinel(application, evidence):
+        return ProcessStatus(status.process, "basic-mode", "limits and breakers")
+    return status
+
+
+def dubbo_consumers(callers: Iterable[Subscriber]) -> Counter[str]:
+    """Count, for each application, the starters that guard the calls of their Dubbo consumer."""
+    return Counter(each.service for each in callers if _has_dubbo(each))
+
+
+def unguarded(
+    instances: Sequence[Instance], starters: Sequence[Subscriber], service: str
+) -> list[Instance]:
+    """Return the instances that belong to none of the starters which apply a limit."""
+    places = {roles.place_in(each.features, service) for each in starters}
+    left = [e for e in instances if (roles.checksum(e.host), e.port) not in places]
+    # Dubbo registers its own port, which the starter does not know, so those are counted.
+    hosts = {each.host for each in places if each}
+    of_dubbo = [each for each in left if is_of_dubbo(each.metadata)]
+    of_dubbo.sort(key=lambda each: roles.checksum(each.host) not in hosts)
+    covered = {each.id for each in of_dubbo[: sum(map(_has_dubbo, starters))]}
+    return [each for each in left if each.id not in covered]
+
+
+def _has_dubbo(client: Subscriber) -> bool:
+    return is_full(client) and DUBBO_LANES in client.features
+
+
+def _calls_by_dubbo(client: Subscriber, evidence: ServiceEvidence) -> bool:
+    # Dubbo may have another registry, or register only its interfaces.
+    may_be_dubbo = evidence.is_dubbo or bool(evidence.dubbo_groups) or not evidence.instances
+    return may_be_dubbo and _has_dubbo(client)
+
+
+def _has_own_answer(rule: Rule) -> bool:
+    if isinstance(rule, BreakerRule):
+        return bool(rule.answer or rule.fallback)
+    return isinstance(rule, LimitRule) and rule.answer != TOO_MANY_REQUESTS

@@ -1,0 +1,85 @@
+"""Handles `shareLimits`: passes a polling program's requests on to the primary of a service.
+
+They travel in the session of the program's stand-in. So the primary sees the program as it sees an
+SDK client, and divides one limit among programs of both kinds.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TypeVar
+
+from google.protobuf.message import Message
+
+from ssgovern.errors import ClosedError, SsGovernError, UnavailableError
+from ssgovern.model import valid_key
+from ssgovern.protocols.polling import bodies
+from ssgovern.protocols.polling.service import PollerKey, PollingService
+from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.calls.limiters.shared_limits import ask_primary
+from ssgovern.sdk.rules.language.items import check_service
+from ssgovern.server.api.http.answers import Answer
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.request import WHO, ApiRequest
+from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.pb import quota_pb2
+
+M = TypeVar("M", bound=Message)
+
+_RIGHTS = {"callee": "register", "caller": "read"}
+"""As on the native port. The stand-in itself may do everything."""
+_NO_POLL = "this node has no poll of the program: send the request to the node that it polls"
+
+
+async def share(context: ApiContext, request: ApiRequest) -> Answer:
+    """Return the primary's grants and decisions. A request with neither checks that it answers."""
+    asked, namespace, group = request.body, request.path["namespace"], request.path["group"]
+    assert isinstance(asked, bodies.SharingAsk), "parsed as the operation declares"
+    key = valid_key(namespace, group, asked.service)
+    check_service(asked.service)
+    if context.access is not None:
+        context.access.check(request.scope.get(WHO), _RIGHTS[asked.side], *key)
+    polling: PollingService = context.backend.services["polling"]
+    stand_in = polling.stand_ins.get(PollerKey(request.caller, namespace, group, asked.id))
+    if stand_in is None or stand_in.is_over:
+        raise UnavailableError(_NO_POLL)
+    client, service = stand_in.registry.capability("rules"), key_to_wire(key)
+
+    async def ask(verb: str, message: Message, answer: type[M]) -> M:
+        return await ask_primary(client, key, f"{verb}-at-{asked.side}", message, answer)
+
+    shares = quota_pb2.SharesRequest(service=service)
+    for report in asked.reports:
+        shares.reports.add(**report.model_dump() | {"limit": bytes.fromhex(report.limit)})
+    granted = quota_pb2.SharesResponse()
+    decided: list[asyncio.Task[quota_pb2.TakeResponse]] = []
+    failure: BaseException | None = None
+    try:
+        async with TaskGroup() as tasks:
+            for each in asked.takes:
+                fields = each.model_dump()
+                fields["counter"] = bytes.fromhex(each.counter)
+                take = quota_pb2.TakeRequest(service=service, **fields)
+                decided.append(tasks.create_task(ask("take", take, quota_pb2.TakeResponse)))
+            if asked.reports or not asked.takes:
+                granted = await ask("share", shares, quota_pb2.SharesResponse)
+    except* SsGovernError as errors:
+        failure = errors.exceptions[0]
+    if failure is not None:
+        raise UnavailableError(_NO_POLL) if isinstance(failure, ClosedError) else failure
+    return Answer(
+        bodies.SharedLimitsAnswer(
+            grants=[*map(_grant, granted.grants)],
+            decisions=[_decision(each.result()) for each in decided],
+        )
+    )
+
+
+def _grant(grant: quota_pb2.ShareGrant) -> bodies.SharedGrant:
+    fields = {name: getattr(grant, name) for name in bodies.SharedGrant.model_fields}
+    fields["holders"] = grant.holders or grant.legacy_holders
+    return bodies.SharedGrant(**fields)
+
+
+def _decision(answer: quota_pb2.TakeResponse) -> bodies.SharedDecision:
+    return bodies.SharedDecision(admitted=answer.admitted, used=answer.used, asked=answer.asked)
