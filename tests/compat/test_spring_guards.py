@@ -269,7 +269,9 @@ def test_a_rule_moves_from_sentinel_to_the_starter(stage: Stage, release: str) -
     stage.publish("flaky.limit", "at: caller, rate: 77/s")
     stage.publish("redis.limit", "at: caller, rate: 88/s")
     old, new = (
-        stage.spring.probe(release, "Clients", each, *common, having="sentinel resilience4j")
+        stage.spring.probe(
+            release, "Clients", each, *common, having="actuator sentinel resilience4j"
+        )
         for each in ("ssgovern.auto-setup=true", FULL)
     )
 

@@ -17,11 +17,10 @@ import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.http.HttpMethod;
-import org.springframework.http.HttpRequest;
 import org.springframework.http.client.AbstractClientHttpRequestFactoryWrapper;
 import org.springframework.http.client.ClientHttpRequest;
+import org.springframework.http.client.ClientHttpRequestExecution;
 import org.springframework.http.client.ClientHttpRequestFactory;
-import org.springframework.http.client.support.HttpRequestWrapper;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
@@ -67,18 +66,17 @@ final class FactoryTimeouts implements ClientHttpRequestFactory, AutoCloseable {
     this.call = call;
   }
 
-  /** Whether the factory behind an interceptor's request is a known one. */
-  static boolean fits(HttpRequest request) {
-    return fieldFor(request) != null;
+  /** Returns the object from which an execution takes its factory, if that is a known one. */
+  static Object holderOf(ClientHttpRequestExecution execution) {
+    Object holder = endOf(execution);
+    return holder == null || fieldFor(factoryIn(holder)) == null ? null : holder;
   }
 
-  /** Applies the time-outs of a call to the requests of a known factory. */
-  static FactoryTimeouts install(HttpRequest request, Attempts call) {
-    Object intercepted = unwrapped(request);
-    FactoryTimeouts timed =
-        new FactoryTimeouts(
-            (ClientHttpRequestFactory) read(intercepted, FACTORY), fieldFor(request), call);
-    ReflectionUtils.setField(open(intercepted.getClass(), FACTORY), intercepted, timed);
+  /** Applies the time-outs of a call to the requests of a holder's factory. */
+  static FactoryTimeouts install(Object holder, Attempts call) {
+    ClientHttpRequestFactory own = factoryIn(holder);
+    FactoryTimeouts timed = new FactoryTimeouts(own, fieldFor(own), call);
+    ReflectionUtils.setField(open(holder.getClass(), FACTORY), holder, timed);
     return timed;
   }
 
@@ -141,8 +139,8 @@ final class FactoryTimeouts implements ClientHttpRequestFactory, AutoCloseable {
   }
 
   /** A subclass of a known factory counts only if it leaves the creation of requests to Spring. */
-  private static Field fieldFor(HttpRequest request) {
-    Object factory = read(unwrapped(request), FACTORY);
+  private static Field fieldFor(ClientHttpRequestFactory outer) {
+    Object factory = outer;
     while (factory instanceof AbstractClientHttpRequestFactoryWrapper) {
       factory = read(factory, FACTORY);
     }
@@ -157,10 +155,24 @@ final class FactoryTimeouts implements ClientHttpRequestFactory, AutoCloseable {
     return create == null || streams ? null : FIELDS.get(create.getDeclaringClass().getName());
   }
 
-  private static Object unwrapped(HttpRequest request) {
-    return request instanceof HttpRequestWrapper
-        ? unwrapped(((HttpRequestWrapper) request).getRequest())
-        : request;
+  /** Spring 7 chains lambdas, of which the last has the factory. Before, the request has it. */
+  private static Object endOf(Object execution) {
+    if (execution == null || !execution.getClass().getName().startsWith(SPRING)) {
+      return null;
+    } else if (open(execution.getClass(), FACTORY) != null) {
+      return execution;
+    }
+    Field next =
+        ReflectionUtils.findField(execution.getClass(), null, ClientHttpRequestExecution.class);
+    return endOf(read(execution, next == null ? "this$0" : next.getName()));
+  }
+
+  /** An earlier interceptor may run the same execution twice. */
+  private static ClientHttpRequestFactory factoryIn(Object holder) {
+    Object held = read(holder, FACTORY);
+    return held instanceof FactoryTimeouts
+        ? ((FactoryTimeouts) held).factory
+        : (ClientHttpRequestFactory) held;
   }
 
   private static void know(String factory, String request, String name, String types) {

@@ -58,11 +58,12 @@ final class RestClientAttempts implements BeanPostProcessor {
         HttpRequest request, byte[] body, ClientHttpRequestExecution execution) throws IOException {
       String host = request.getURI().getHost();
       apache.maybeWarn(host, request);
-      boolean isTimed = setsTimeouts && FactoryTimeouts.fits(request);
+      Object holder = setsTimeouts ? FactoryTimeouts.holderOf(execution) : null;
+      boolean isTimed = holder != null;
       Attempts call = new Attempts(host, isTimed ? null : CLIENT);
       BlockingAttempts.Sender<ClientHttpResponse> plain =
           () -> balancing.intercept(request, body, execution);
-      FactoryTimeouts timeouts = isTimed ? FactoryTimeouts.install(request, call) : null;
+      FactoryTimeouts timeouts = isTimed ? FactoryTimeouts.install(holder, call) : null;
       return BlockingAttempts.run(
           call,
           isTimed ? () -> sendInTime(plain, timeouts) : plain,

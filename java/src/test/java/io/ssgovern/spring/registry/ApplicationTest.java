@@ -203,4 +203,21 @@ class ApplicationTest extends Fixture {
     context.getBean(Discovery.class).probe();
     assertEquals(0, sent("GET").size());
   }
+
+  @Test
+  void modeFullIncludesBothSwitchesAndReportsWhereItServes() throws InterruptedException {
+    start("ssgovern.mode", "full", "ssgovern.port", 80, "eureka.instance.appname", "shop");
+    assertEquals("shop", context.getBean(Registration.class).getServiceId());
+    waitUntil(() -> features.containsAll(Arrays.asList("full", "timeouts", "serves:127.0.0.1:80")));
+  }
+
+  @ParameterizedTest
+  @CsvSource({"ful,true,ssgovern.mode", "full,false,remove ssgovern.timeouts-and-retries"})
+  void mistakenModeStopsTheStart(String mode, String timeouts, String named) {
+    Exception error =
+        assertThrows(
+            RuntimeException.class,
+            () -> start("ssgovern.mode", mode, "ssgovern.timeouts-and-retries", timeouts));
+    assertTrue(error.getMessage().contains(named), error.getMessage());
+  }
 }
