@@ -61,7 +61,7 @@ def java_notes(documents: Iterable[RuleDocument], now_s: float) -> list[str]:
         for rule in document.rules:
             alone = RuleSet.of([replace(document, rules=(replace(rule, on=True),))], now_s)
             if places := "; or ".join(_places(document.service, alone)):
-                notes[f"{rule.id} applies only {places}"] = None
+                notes[f"{rule.id}: Sentinel applies it only {places}"] = None
                 if isinstance(rule, LimitRule) and any(":" in key for key in rule.by):
                     notes[f"{rule.id}: Sentinel passes a request that lacks the key"] = None
             for name, enforcer in _IN_JAVA.items():
