@@ -115,6 +115,7 @@ async def starter(stage: Stage) -> AsyncIterator[Send]:
         "spring.application.name=web",
         "ssgovern.zone=near",
         "ssgovern.mode=full",
+        "ssgovern.trust-lane=true",
     ]
     for number, each in enumerate(stage.services):
         route = f"{routes_of('boot3')}[{number}]"

@@ -336,6 +336,7 @@ VARIANTS = {
     ("gRPC", "lane.enter.at"): Probe(
         "lane", f"{_LANE}, {_ENTER.replace('web', 'other')}", "enter: {at: web}", goes_to_b
     ),
+    ("Starter", "limit.at"): Probe("limit", "at: callee, rate: 1/s", "at: gateway", refuses_some),
     ("Sentinel", "breaker.longest"): breaker("longest: 1m", "longest: 2s", flaky(pauses)),
     ("Dubbo", "call.balance.by"): Probe("call", _RANDOM, "balance: {by: round-robin}", alternates),
     ("Dubbo", "call.retry.attempts"): Probe(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
 import secrets
 from collections.abc import Iterator
@@ -153,6 +154,74 @@ def test_it_outlives_nodes_with_tls_a_token_and_a_namespace(tmp_path: Path, rele
                 switch(on=True)
             wait_until(lambda: bool(spring.instances("clients")), caller.said, START_S)
             assert token not in caller.said()
+        finally:
+            cluster.kill()
+
+
+def test_variables_connect_it_and_its_token_file_can_be_replaced() -> None:
+    """It stays registered, and keeps its share of a limit, after the first token is revoked."""
+    with spring_site() as spring:
+        site, papers = spring.site, Papers(spring.site.path / "tls")
+        site.node.kill()
+        made = run_forked("access", "init", "--json", "-d", str(site.node.data_dir))
+        site.env["SS_GOVERN_TOKEN"] = admin = json.loads(made.stdout)["token"]
+        site.env["SS_GOVERN_TLS_CA"] = str(papers.ca)
+        spring.restart_node(*papers.arguments())
+        first = token_with(site.env, "leaf", "default default/clients register")
+        (file := site.path / "token").write_text(first)
+        site.env |= {"SS_GOVERN_TOKEN": "", "SS_GOVERN_TOKEN_FILE": str(file)}
+        program = spring.probe("boot2", "Clients", "ssgovern.mode=full", "ssgovern.ttl=3s")
+        site.env |= {"SS_GOVERN_TOKEN": admin, "SS_GOVERN_TOKEN_FILE": ""}
+        program.registered()
+        file.write_text(token_with(site.env, "leaf"))
+        wait_until(lambda: "using the new token" in program.said(), program.said, START_S)
+        site.run(f"access tokens revoke {first} --yes")
+        limit = "{kind: limit, service: clients, rules: [{%s}]}"
+        site.apply(limit % "concurrency: 0", options="")
+        wait_until(lambda: get(program.port)[0] == 429, program.said, START_S)
+        site.apply(limit % "rate: 1/d, shared: true, alone: closed, by: path", options="")
+        paths = (f"/{each}" for each in itertools.count())
+        wait_until(lambda: get(program.port, next(paths))[0] == 404, program.said, START_S)
+        assert len(spring.instances("clients")) == 1
+        assert "rejects this instance" not in program.said()
+        assert first not in program.said()
+
+
+def test_a_shared_limit_outlives_each_node(tmp_path: Path) -> None:
+    """Two JVMs count together again after the death of their node, or of the primary."""
+    cluster, ports = Cluster(tmp_path, 3, 0), {n: free_port() for n in (1, 2, 3)}
+    for number, node in cluster.nodes.items():
+        node.arguments += ("--http-port", str(ports[number]))
+    users = map(str, itertools.count())
+
+    async def until_whole() -> None:
+        async with cluster.connect() as registry:
+            await until_status(registry, is_whole(3), START_S)
+
+    def count_together() -> bool:
+        user = {"x-user": next(users)}
+        return [get(each.port, **user)[0] for each in programs] == [200, 429]
+
+    with spring_site() as spring:
+        spring.site.node.kill()
+        spring.site.env["SS_GOVERN_SERVER"] = ",".join(cluster.addresses)
+        servers = f"ssgovern.server={','.join(f'127.0.0.1:{each}' for each in ports.values())}"
+        try:
+            for node in cluster.nodes.values():
+                node.start()
+            asyncio.run(until_whole())
+            rule = "{rate: 1/d, shared: true, by: 'header:x-user'}"
+            spring.site.apply(f"{{kind: limit, service: clients, rules: [{rule}]}}", options="")
+            programs = [
+                spring.probe("boot2", "Clients", "ssgovern.mode=full", servers) for _ in "12"
+            ]
+            for each in programs:
+                each.registered()
+            for node in cluster.nodes.values():
+                node.kill()
+                wait_until(count_together, programs[0].said, START_S)
+                node.start()
+                asyncio.run(until_whole())
         finally:
             cluster.kill()
 
