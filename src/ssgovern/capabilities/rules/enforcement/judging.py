@@ -253,7 +253,8 @@ def _of_instances(alone: RuleDocument, evidence: ServiceEvidence) -> Iterator[Pr
     starters = _starters_applying(alone.rules[0], evidence)
     left = of_starter.unguarded(left, starters, service)
     yield from (_of_follower(each, alone, evidence) for each in (*_guards(evidence), *starters))
-    others = [e for e in evidence.followers if _is_poller(e) and e not in starters]
+    applying = {each.session_id for each in starters}
+    others = [e for e in evidence.followers if _is_poller(e) and e.session_id not in applying]
     is_spring = any(_serves(each, evidence) for each in others)
     is_basic = any(_serves(each, evidence) and not of_starter.is_full(each) for each in others)
     is_java = is_spring or of_sentinel.has_sentinel(service, evidence)

@@ -34,8 +34,9 @@ def is_full(client: Subscriber) -> bool:
 
 def calls_only_by_dubbo(client: Subscriber, evidence: ServiceEvidence) -> bool:
     """Whether a starter follows a service only to guard the calls that Dubbo routes."""
-    is_all_dubbo = all(is_of_dubbo(each.metadata) for each in evidence.instances)
-    return is_all_dubbo and _calls_by_dubbo(client, evidence)
+    return _calls_by_dubbo(client, evidence) and all(
+        is_of_dubbo(each.metadata) for each in evidence.instances
+    )
 
 
 def of_clients(
@@ -105,8 +106,8 @@ def _has_dubbo(client: Subscriber) -> bool:
 
 def _calls_by_dubbo(client: Subscriber, evidence: ServiceEvidence) -> bool:
     # Dubbo may have another registry, or register only its interfaces.
-    may_be_dubbo = evidence.is_dubbo or bool(evidence.dubbo_groups) or not evidence.instances
-    return may_be_dubbo and _has_dubbo(client)
+    is_elsewhere = bool(evidence.dubbo_groups) or not evidence.instances
+    return _has_dubbo(client) and (is_elsewhere or evidence.is_dubbo)
 
 
 def _has_own_answer(rule: Rule) -> bool:
