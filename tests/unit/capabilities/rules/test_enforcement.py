@@ -451,6 +451,15 @@ def test_a_starter_enforces_a_rule_only_with_all_its_clients(
     assert outcome(*rule, callers=[starter("web", *stated)]) == expected
 
 
+def test_a_guarded_method_applies_the_limits_of_its_name() -> None:
+    """Its limit needs no `at: caller`, and Dubbo in the same application changes nothing."""
+    limit, web = ("limit", "{concurrency: 2}"), starter("web", *_FULL, "blocks", DUBBO_LANES)
+    for rule in (limit, ("breaker", "{level: instance}"), ("switch", "{name: s, on: true}")):
+        assert outcome(*rule, instances=[], callers=[web]) == "enforced"
+    assert outcome(*limit, instances=[], callers=[starter("web", *_FULL)]) != "enforced"
+    assert outcome(*limit, callers=[web]) != "enforced"
+
+
 def test_sentinel_does_not_stand_for_a_second_client() -> None:
     """Regression: a gateway's breaker was enforced, although its WebClient passed it."""
     given = {"readers": {"web-degrade-rules": [reader()]}, "resources": {"web": {"orders": 0}}}

@@ -88,6 +88,11 @@ def process_statuses(
         # The SDK applies the limits of an outside host or a guarded block in the caller.
         callers = (each for each in _governed_callers(evidence) if _is_sdk(each))
         found = [_of_follower(each, alone, evidence) for each in callers]
+        found += (
+            of_starter.of_clients(_of_follower(each, alone, evidence), each, rule, evidence)
+            for each in _governed_callers(evidence)
+            if of_starter.guards_block(each, evidence)
+        )
     if not (evidence.instances or _starters_applying(rule, evidence)):
         found += of_sentinel.of_unregistered(rule, evidence)
     return found or [ProcessStatus("", "no-instances")]

@@ -16,7 +16,7 @@ from ssgovern.model import Instance
 from ssgovern.model.instance import is_of_dubbo
 from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.sdk.rules.enforcers import reports
-from ssgovern.sdk.rules.enforcers.starter import BASIC_STARTER, DUBBO_LANES, FULL
+from ssgovern.sdk.rules.enforcers.starter import BASIC_STARTER, BLOCKS, DUBBO_LANES, FULL
 from ssgovern.sdk.rules.language import roles
 from ssgovern.sdk.rules.language.model import (
     TOO_MANY_REQUESTS,
@@ -30,6 +30,13 @@ from ssgovern.sdk.rules.language.model import (
 def is_full(client: Subscriber) -> bool:
     """Whether a client is a starter that applies limits and breakers."""
     return FULL in client.features
+
+
+def guards_block(client: Subscriber, evidence: ServiceEvidence) -> bool:
+    """Whether a starter has guarded methods, and follows a name that no instance has."""
+    return BLOCKS in client.features and not (
+        evidence.instances or evidence.is_dubbo or evidence.dubbo_groups
+    )
 
 
 def calls_only_by_dubbo(client: Subscriber, evidence: ServiceEvidence) -> bool:
@@ -107,7 +114,8 @@ def _has_dubbo(client: Subscriber) -> bool:
 def _calls_by_dubbo(client: Subscriber, evidence: ServiceEvidence) -> bool:
     # Dubbo may have another registry, or register only its interfaces.
     is_elsewhere = bool(evidence.dubbo_groups) or not evidence.instances
-    return _has_dubbo(client) and (is_elsewhere or evidence.is_dubbo)
+    may_be_dubbo = _has_dubbo(client) and (is_elsewhere or evidence.is_dubbo)
+    return may_be_dubbo and not guards_block(client, evidence)
 
 
 def _has_own_answer(rule: Rule) -> bool:

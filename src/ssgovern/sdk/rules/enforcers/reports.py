@@ -18,6 +18,7 @@ from ssgovern.sdk.rules.enforcers.sdk import KNOWN_FEATURES, SDK
 from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
 from ssgovern.sdk.rules.enforcers.starter import (
     BASIC_STARTER,
+    BLOCKS,
     CLOSABLE_GAPS,
     DUBBO_LANES,
     FULL,
@@ -80,7 +81,7 @@ def reported_by(kind: ProxyKind, *, serves: str = "") -> tuple[str, ...]:
 def reported_by_poller(stated: Collection[str], *, serves: str = "") -> tuple[str, ...]:
     """Return the features of a polling program, from the words in its poll."""
     known = [each for each in KNOWN_FEATURES if each in stated or each not in _POLLED_KINDS]
-    plain = *CLOSABLE_GAPS, DUBBO_LANES, FULL, SERVES_HTTP, SPRING_GATEWAY
+    plain = *CLOSABLE_GAPS, BLOCKS, DUBBO_LANES, FULL, SERVES_HTTP, SPRING_GATEWAY
     places = filter(None, map(_PLACE.fullmatch, stated if serves else ()))
     named = filter(None, map(_NAMED.fullmatch, stated))
     return (

@@ -16,6 +16,8 @@ FULL = "full"
 """A program reports this with `ssgovern.mode=full`, and then receives limits and breakers."""
 SERVES_HTTP = "serves-http"
 """A program reports this if its HTTP requests pass its own service's limits."""
+BLOCKS = "blocks"
+"""A program reports this if it has guarded methods, which apply every limit of their name."""
 SPRING_GATEWAY = "spring-gateway"
 """A program reports this if its routes apply the limits that have `at: gateway`."""
 _OPT_IN = Text("If turned on", "须开启")
