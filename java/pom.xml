@@ -106,6 +106,16 @@
         </exclusion>
       </exclusions>
     </dependency>
+    <dependency>
+      <groupId>org.springframework.kafka</groupId>
+      <artifactId>spring-kafka</artifactId>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.amqp</groupId>
+      <artifactId>spring-rabbit</artifactId>
+      <scope>provided</scope>
+    </dependency>
     <!-- Without it, javac warns about the annotations on Spring's own classes. -->
     <dependency>
       <groupId>com.google.code.findbugs</groupId>
@@ -161,6 +171,8 @@
             <exclude>org.springframework.cloud:spring-cloud-config-client</exclude>
             <!-- Its listeners do not load on Java 8. -->
             <exclude>org.springframework.cloud:spring-cloud-gateway-server-mvc</exclude>
+            <!-- Kafka's and AMQP's libraries bring it, and with it Spring's balancer retries. -->
+            <exclude>org.springframework.retry:spring-retry</exclude>
             <!-- It is optional, and tests/compat runs the real one. -->
             <exclude>org.apache.dubbo:dubbo</exclude>
           </classpathDependencyExcludes>

@@ -16,6 +16,7 @@ files=tests/compat
 .venv/bin/python tests/compat/install_seata.py
 .venv/bin/python tests/compat/install_spring.py
 .venv/bin/python tests/compat/install_spring_config.py
+.venv/bin/python tests/compat/install_spring_shop.py
 .venv/bin/python tests/compat/install_tls.py
 .venv/bin/python tests/compat/install_stock.py
 

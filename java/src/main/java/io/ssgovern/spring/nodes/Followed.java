@@ -65,6 +65,10 @@ public final class Followed {
     return block == null ? addBlock() : block;
   }
 
+  boolean isOnlyBlock() {
+    return block != null && !isGuarding;
+  }
+
   /** Returns the ids of the limits and breakers that this process has begun to apply. */
   Set<String> enforcedRules() {
     Set<String> ids = isGuarding ? callee.guard.ruleIds() : new HashSet<>();

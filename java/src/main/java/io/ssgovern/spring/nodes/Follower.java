@@ -100,7 +100,7 @@ public final class Follower implements AutoCloseable {
     path = "following/" + Facts.quote(settings.group(), "");
     own = caller.name.isEmpty() ? new Followed(this, "", true) : add(caller.name, true);
     threads.execute(this::run);
-    Runnable search = () -> threads.execute(() -> respell(new ArrayList<>(followed.values())));
+    Runnable search = () -> threads.execute(this::respellCalled);
     timer.scheduleWithFixedDelay(search, SPELLINGS_S, SPELLINGS_S, TimeUnit.SECONDS);
   }
 
@@ -236,6 +236,13 @@ public final class Follower implements AutoCloseable {
     } else if (!each.ready.isDone()) {
       threads.execute(() -> respell(Collections.singletonList(each)));
     }
+  }
+
+  /** The name of a block never has instances, and would have every process list all services. */
+  private void respellCalled() {
+    List<Followed> called = new ArrayList<>(followed.values());
+    called.removeIf(Followed::isOnlyBlock);
+    respell(called);
   }
 
   private void respell(List<Followed> services) {

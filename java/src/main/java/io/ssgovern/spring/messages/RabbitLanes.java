@@ -1,0 +1,139 @@
+package io.ssgovern.spring.messages;
+
+import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.threads.Current;
+import java.lang.reflect.Method;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.List;
+import java.util.Map;
+import org.aopalliance.aop.Advice;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.springframework.amqp.core.Message;
+import org.springframework.amqp.core.MessagePostProcessor;
+import org.springframework.amqp.core.MessageProperties;
+import org.springframework.amqp.core.MessagePropertiesBuilder;
+import org.springframework.amqp.rabbit.config.AbstractRabbitListenerContainerFactory;
+import org.springframework.amqp.rabbit.core.BatchingRabbitTemplate;
+import org.springframework.amqp.rabbit.core.RabbitTemplate;
+import org.springframework.amqp.rabbit.listener.AbstractMessageListenerContainer;
+import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
+import org.springframework.amqp.rabbit.listener.adapter.AbstractAdaptableMessageListener;
+import org.springframework.beans.DirectFieldAccessor;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.core.env.Environment;
+import org.springframework.util.ObjectUtils;
+import org.springframework.util.ReflectionUtils;
+
+/**
+ * Passes the lane through the messages of Spring AMQP.
+ *
+ * <p>Its advice is a listener's first, so that retries and their recoverer run in the lane too.
+ */
+public final class RabbitLanes extends MessageHook {
+  private static final String REPLY_PROCESSORS = "beforeSendReplyPostProcessors";
+
+  private final MessageHeaders headers;
+  private final MethodInterceptor receiving = this::receive;
+  private final MessagePostProcessor sending = this::withLane;
+
+  /** Creates no other bean, since it is a post-processor. */
+  public RabbitLanes(ListableBeanFactory beans, Environment environment) {
+    super(
+        beans,
+        RabbitTemplate.class,
+        AbstractRabbitListenerContainerFactory.class,
+        AbstractMessageListenerContainer.class,
+        RabbitListenerEndpointRegistry.class);
+    headers = new MessageHeaders(environment);
+  }
+
+  @Override
+  void hook(Object bean, String name) {
+    if (bean instanceof BatchingRabbitTemplate) {
+      LOG.warn("the messages of " + name + " lose their lane: a batch has one set of headers");
+    } else if (bean instanceof RabbitTemplate) {
+      Collection<?> own = read(bean, "beforePublishPostProcessors", Collection.class);
+      if (own == null || !own.contains(sending)) {
+        ((RabbitTemplate) bean).addBeforePublishPostProcessors(sending);
+      }
+    } else if (bean instanceof RabbitListenerEndpointRegistry) {
+      ((RabbitListenerEndpointRegistry) bean)
+          .getListenerContainers()
+          .forEach(each -> hook(each, name));
+    } else if (bean instanceof AbstractRabbitListenerContainerFactory) {
+      prepend(bean, "adviceChain", Advice[].class, receiving);
+      prepend(bean, REPLY_PROCESSORS, MessagePostProcessor[].class, sending);
+    } else if (bean instanceof AbstractMessageListenerContainer) {
+      if (prepend(bean, "adviceChain", Advice[].class, receiving)) {
+        // A container that is initialized has already built its proxy from the chain.
+        Method rebuild =
+            ReflectionUtils.findMethod(bean.getClass(), "initializeProxy", Object.class);
+        ReflectionUtils.makeAccessible(rebuild);
+        ReflectionUtils.invokeMethod(rebuild, bean, read(bean, "delegate", Object.class));
+      }
+      hook(read(bean, "messageListener", Object.class), name);
+    } else if (bean instanceof AbstractAdaptableMessageListener) {
+      prepend(bean, REPLY_PROCESSORS, MessagePostProcessor[].class, sending);
+    }
+  }
+
+  /** Returns false if the array already has the element. */
+  private static <T> boolean prepend(Object bean, String field, Class<T[]> type, T ours) {
+    T[] own = read(bean, field, type);
+    if (ObjectUtils.containsElement(own, ours)) {
+      return false;
+    }
+    List<T> both = new ArrayList<>(Collections.singleton(ours));
+    if (own != null) {
+      Collections.addAll(both, own);
+    }
+    new DirectFieldAccessor(bean).setPropertyValue(field, both);
+    return true;
+  }
+
+  /** The arguments are the channel, and a message or a list of messages. */
+  private Object receive(MethodInvocation call) throws Throwable {
+    if (!"invokeListener".equals(call.getMethod().getName())) {
+      return call.proceed();
+    }
+    Object given = call.getArguments()[1];
+    List<Map<String, Object>> messages = new ArrayList<>();
+    for (Object each : given instanceof List ? (List<?>) given : Collections.singleton(given)) {
+      messages.add(((Message) each).getMessageProperties().getHeaders());
+    }
+    CallContext before = Current.swap(headers.toReceive(messages));
+    try {
+      return call.proceed();
+    } finally {
+      Current.swap(before);
+    }
+  }
+
+  /** Returns a copy, because the application may send its message again in another lane. */
+  private Message withLane(Message message) {
+    MessageProperties own = message.getMessageProperties();
+    MessageProperties copy = new Copy(own);
+    MessagePropertiesBuilder.fromProperties(copy).copyProperties(own);
+    headers.toSend(own.getHeaders()).forEach(copy::setHeader);
+    return new Message(message.getBody(), copy);
+  }
+
+  /** A template writes the user id into the original, after its post-processors have run. */
+  private static final class Copy extends MessageProperties {
+    private static final long serialVersionUID = 1;
+
+    private final MessageProperties original;
+
+    Copy(MessageProperties original) {
+      this.original = original;
+    }
+
+    @Override
+    public String getUserId() {
+      return super.getUserId() == null ? original.getUserId() : super.getUserId();
+    }
+  }
+}

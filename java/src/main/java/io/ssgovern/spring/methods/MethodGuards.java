@@ -1,0 +1,179 @@
+package io.ssgovern.spring.methods;
+
+import io.ssgovern.spring.CallRefusedException;
+import io.ssgovern.spring.Guarded;
+import io.ssgovern.spring.balancer.Balancer;
+import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.calls.GuardedCall;
+import io.ssgovern.spring.guards.Waits;
+import io.ssgovern.spring.methods.GuardedMethod.Shape;
+import io.ssgovern.spring.nodes.Followed;
+import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Refusal;
+import io.ssgovern.spring.threads.Current;
+import java.lang.reflect.Method;
+import java.lang.reflect.Proxy;
+import java.util.Map;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.function.Supplier;
+import org.aopalliance.intercept.MethodInterceptor;
+import org.aopalliance.intercept.MethodInvocation;
+import org.reactivestreams.Publisher;
+import org.springframework.aop.ProxyMethodInvocation;
+import org.springframework.aop.interceptor.ExposeInvocationInterceptor;
+import org.springframework.aop.support.AopUtils;
+import org.springframework.beans.factory.BeanFactory;
+import org.springframework.core.annotation.AnnotatedElementUtils;
+import org.springframework.util.function.SingletonSupplier;
+import reactor.core.publisher.Flux;
+import reactor.core.publisher.Mono;
+import reactor.core.scheduler.Schedulers;
+
+/**
+ * Runs the calls of {@link Guarded} methods through the guard of their name.
+ *
+ * <p>Invariants: a method's own exception always reaches its caller, every call that begins is
+ * ended, and no reactive thread waits.
+ */
+final class MethodGuards implements MethodInterceptor {
+  private final Supplier<Follower> follower;
+  private final RuleAnswers answers;
+  private final Map<Method, GuardedMethod> methods = new ConcurrentHashMap<>();
+
+  /** Looks beans up later, because an advisor is created before most post-processors. */
+  MethodGuards(BeanFactory beans) {
+    follower = SingletonSupplier.of(() -> beans.getBean(Follower.class));
+    answers = new RuleAnswers(beans);
+  }
+
+  @Override
+  public Object invoke(MethodInvocation invocation) throws Throwable {
+    GuardedMethod method = methodOf(invocation);
+    Followed followed = follower.get().follow(method.name);
+    if (method.shape == Shape.PLAIN) {
+      return callBlocking(method, followed, invocation);
+    }
+    CallContext ofThread = Current.context();
+    Flux<Object> results =
+        Balancer.ready(followed)
+            .thenMany(
+                Flux.deferContextual(
+                    view ->
+                        callReactive(
+                            method, followed, invocation, Current.context(view, ofThread))));
+    if (method.shape == Shape.FLUX) {
+      return results;
+    }
+    return method.shape == Shape.MONO
+        ? results.singleOrEmpty()
+        : results.singleOrEmpty().toFuture();
+  }
+
+  private Object callBlocking(GuardedMethod method, Followed followed, MethodInvocation invocation)
+      throws Throwable {
+    boolean mayWait = !Schedulers.isInNonBlockingThread();
+    if (mayWait) {
+      followed.ready.join();
+    }
+    GuardedCall call = begin(method, followed, Current.context());
+    if (mayWait) {
+      Waits.block(call);
+    } else {
+      call.skipWaits();
+    }
+    if (call.refusal() != null) {
+      return substitute(method, call, invocation);
+    }
+    try {
+      Object result = invocation.proceed();
+      call.end(200, null);
+      return result;
+    } catch (Throwable error) {
+      method.end(call, error);
+      throw error;
+    }
+  }
+
+  /**
+   * Each subscription is a call. It ends before its subscriber, which may retry, has the signal.
+   */
+  private Flux<Object> callReactive(
+      GuardedMethod method, Followed followed, MethodInvocation invocation, CallContext context) {
+    GuardedCall call = begin(method, followed, context);
+    Mono<Void> admitted = Waits.reactive(call);
+    if (method.shape == Shape.FUTURE && call.ticket() != null) {
+      // Such a method may block before it returns its future.
+      admitted = admitted.publishOn(Schedulers.boundedElastic());
+    }
+    AtomicBoolean hasAnswered = new AtomicBoolean();
+    return admitted
+        .thenMany(Flux.defer(() -> Current.within(context, () -> run(method, call, invocation))))
+        .doOnNext(each -> hasAnswered.set(true))
+        .doOnComplete(() -> call.end(200, null))
+        .doOnError(error -> method.end(call, error))
+        .doOnCancel(
+            () -> {
+              // Otherwise a breaker would never close for callers that read only a first element.
+              if (hasAnswered.get()) {
+                call.end(200, null);
+              }
+              call.end();
+            });
+  }
+
+  private Flux<Object> run(GuardedMethod method, GuardedCall call, MethodInvocation invocation) {
+    try {
+      Object result =
+          call.refusal() == null ? proceedLater(invocation) : substitute(method, call, invocation);
+      return Flux.from(
+          result instanceof CompletionStage
+              ? Mono.fromCompletionStage((CompletionStage<?>) result)
+              : result == null ? Mono.empty() : (Publisher<?>) result);
+    } catch (Throwable error) {
+      return Flux.error(error);
+    }
+  }
+
+  /** The application's aspects look for the invocation in the thread, which it has left by now. */
+  private static Object proceedLater(MethodInvocation invocation) throws Throwable {
+    return ExposeInvocationInterceptor.INSTANCE.invoke(
+        ((ProxyMethodInvocation) invocation).invocableClone());
+  }
+
+  private GuardedCall begin(GuardedMethod method, Followed followed, CallContext context) {
+    Facts facts =
+        new Facts(
+            method.message, follower.get().caller.name, follower.get().caller.labels, context.lane);
+    return followed.block().begin(facts);
+  }
+
+  /** The rule's own answer comes first, because an operator has chosen it for this occasion. */
+  private Object substitute(GuardedMethod method, GuardedCall call, MethodInvocation invocation)
+      throws Throwable {
+    call.end();
+    Refusal refusal = call.refusal();
+    Object answer = answers.of(refusal, method);
+    if (answer == RuleAnswers.NONE) {
+      return method.fallBack(
+          invocation.getThis(),
+          invocation.getArguments(),
+          new CallRefusedException(refusal.describe(method.name), refusal.kind, refusal.rule));
+    }
+    return method.shape == Shape.PLAIN ? answer : Mono.justOrEmpty(answer);
+  }
+
+  private GuardedMethod methodOf(MethodInvocation invocation) {
+    Method called = invocation.getMethod();
+    Class<?> type = invocation.getThis() == null ? null : invocation.getThis().getClass();
+    // A mapper or a repository is only a proxy, so its interface has the fallback.
+    boolean isProxy = type == null || Proxy.isProxyClass(type);
+    return methods.computeIfAbsent(
+        isProxy ? called : AopUtils.getMostSpecificMethod(called, type),
+        each ->
+            new GuardedMethod(
+                each, AnnotatedElementUtils.findMergedAnnotation(each, Guarded.class)));
+  }
+}
