@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import sys
@@ -9,8 +10,11 @@ from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import aiohttp
 import httpx
 import pytest
+from aiohttp import web
+from aiohttp.test_utils import TestServer
 from install_spring import RELEASES
 from install_stock import BUILT as STOCK
 from scripted_service import ScriptedService, scripted_service
@@ -221,6 +225,35 @@ def test_a_gateway_obeys(stage: Stage, release: str, main: str) -> None:
     stage.has_status("flaky", "enforced")
     stage.publish("flaky.breaker", "level: service, open-when: {in-a-row: 2}, open-for: 1s")
     wait_until(lambda: stage.call(program, "/200") == (200, "200", 1), program.said)
+
+
+def test_only_the_start_of_a_websocket_is_a_call(stage: Stage) -> None:
+    """A session holds no place, and no time-out cuts it, but a rate limits the handshakes."""
+    spring, port = stage.spring, free_port()
+    url = f"http://127.0.0.1:{spring.http_port}/api/v1/namespaces/default/services/default"
+    listed = {"host": "127.0.0.1", "port": port, "ephemeral": False}
+    httpx.put(f"{url}/chat/instances/a", json=listed, timeout=START_S).raise_for_status()
+    stage.publish("chat.limit", "at: caller, concurrency: 1", "at: caller, rate: 2/d")
+    stage.publish("chat.call", "timeout: 10ms")
+    edge = spring.probe("boot3", "Edge", FULL, *route_to_stock("boot3", service="chat"))
+
+    async def echo(request: web.Request) -> web.WebSocketResponse:
+        await (socket := web.WebSocketResponse()).prepare(request)
+        async for message in socket:
+            await socket.send_str(message.data)
+        return socket
+
+    async def talk(address: str) -> None:
+        (application := web.Application()).router.add_get("/", echo)
+        async with TestServer(application, port=port), aiohttp.ClientSession() as http:
+            async with http.ws_connect(address) as first, http.ws_connect(address) as second:
+                for each in (first, second, first):
+                    await each.send_str("hello")
+                    assert await each.receive_str() == "hello"
+            with pytest.raises(aiohttp.WSServerHandshakeError, match="429"):
+                await http.ws_connect(address)
+
+    asyncio.run(talk(f"ws://127.0.0.1:{edge.registered().port}/"))
 
 
 def test_java_and_python_share_a_limit(stage: Stage) -> None:
