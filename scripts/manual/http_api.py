@@ -13,7 +13,7 @@ from ssgovern.server.api.http.operation import Operation
 from ssgovern.server.api.http.operations import OPERATIONS
 
 _TOPICS = {
-    "Configuration": "/config",
+    "Configuration": "/config|/following/.*/items",
     "Rules": "/(rules|switches|consumers|following)",
     "Rollouts": "/rollout",
     "Transactions": "/(transactions|row-locks)",

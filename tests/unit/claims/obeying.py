@@ -35,6 +35,7 @@ from ssgovern.sdk.rules.language.request import PlainRequest
 
 SLOW_S = 0.15
 _CALLS = 100
+_ITEMS = f"{API}/following/default/items"
 
 
 class Program:
@@ -280,6 +281,44 @@ class StarterWatch(Program):
         self._is_refusing = False
 
 
+class StarterImport(Program):
+    """The starter with `spring.config.import=ssgovern:ITEM`."""
+
+    _is_refusing = False
+
+    async def start(self) -> None:
+        await super().start()
+        self._own = {"id": secrets.token_hex(8), "name": "web", "host": "127.0.0.1"}
+        self._asked: dict[str, object] = {"name": self.item}
+        self._rejection = ""
+        self._apply(*await self._poll())
+        await self._poll("0")
+        self.stack.push_async_callback(self.http.post, _ITEMS, json=self._own)
+        self.keep(self._follow())
+
+    async def _poll(self, wait: str = "30s") -> list[dict[str, Any]]:
+        body = self._own | {"items": [self._asked], "rejection": self._rejection}
+        got = await self.http.post(f"{_ITEMS}?wait={wait}", json=body)
+        return got.raise_for_status().json()["items"]
+
+    def _apply(self, item: dict[str, Any]) -> None:
+        self._asked["received"] = item["tag"]
+        self._rejection = "it cannot be bound" if self._is_refusing else ""
+        if not self._is_refusing:
+            self._value, self._asked["version"] = _number(item["content"]), item["version"]
+
+    async def _follow(self) -> None:
+        while True:
+            for each in await self._poll():
+                await asyncio.sleep(SLOW_S)
+                self._apply(each)
+
+    async def value(self) -> object:
+        return self._value
+
+    refusing_items = StarterWatch.refusing_items
+
+
 class _RealCaller(Program):
     """Its calls really reach the instances, which answer with their names."""
 
@@ -501,7 +540,7 @@ class SpringConfig(Program):
 
 
 IN_PROCESS = (
-    *(Sdk, Run, Render, StarterPoll, StarterWatch, NacosSubscriber, NacosListener),
-    *(Eureka, Consul, ZooKeeper, Dns, SpringConfig),
+    *(Sdk, Run, Render, StarterPoll, StarterWatch, StarterImport),
+    *(NacosSubscriber, NacosListener, Eureka, Consul, ZooKeeper, Dns, SpringConfig),
 )
 """These need no other project's program."""

@@ -1,4 +1,4 @@
-"""The long poll by which a program without the SDK, such as a Spring one, follows services."""
+"""The long polls by which a program without the SDK follows services and configuration items."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
+    import ssgovern.protocols.polling.items.operation
     import ssgovern.protocols.polling.operations
     import ssgovern.protocols.polling.service
 
@@ -20,7 +21,7 @@ def _describe() -> Capability[here.service.PollingService, None]:
         "polling",
         service=lambda: here.service.PollingService,
         run=lambda: here.service.run,
-        http=lambda: here.operations.OPERATIONS,
+        http=lambda: (*here.operations.OPERATIONS, here.items.operation.POLL_ITEMS),
     )
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Generic, NamedTuple, TypeVar
 
 from ssgovern import limits
 from ssgovern.errors import UnavailableError
@@ -15,7 +15,10 @@ from ssgovern.server.service.registry import RegistryService
 from ssgovern.transport.shares import Shares
 
 if TYPE_CHECKING:
+    from ssgovern.protocols.polling.items.stand_in import ItemStandIn
     from ssgovern.protocols.polling.stand_in import StandIn
+
+S = TypeVar("S", "StandIn", "ItemStandIn")
 
 
 class PollerKey(NamedTuple):
@@ -27,17 +30,17 @@ class PollerKey(NamedTuple):
     id: str
 
 
-class PollingService:
+class _Pollers(Generic[S]):
     """Starts a stand-in for each polling program, and bounds their number."""
 
-    def __init__(self, _registry: RegistryService) -> None:
+    def __init__(self) -> None:
         self.dismissals: Dismissals | None = None
-        self.stand_ins: dict[PollerKey, StandIn] = {}
+        self.stand_ins: dict[PollerKey, S] = {}
         self.start: Callable[[Coroutine[None, None, None]], object] | None = None
         """Runs a task for as long as the node serves."""
         self._shares: Shares[str] = Shares(limits.HTTP_WATCHES_MAX)
 
-    def stand_in(self, key: PollerKey, create: Callable[[], StandIn]) -> StandIn:
+    def stand_in(self, key: PollerKey, create: Callable[[], S]) -> S:
         """Return a program's stand-in. Raises OverloadedError and UnavailableError."""
         found = self.stand_ins.get(key)
         if found is None or found.is_over:
@@ -49,7 +52,7 @@ class PollingService:
             self.start(self._keep(key, found))
         return found
 
-    async def _keep(self, key: PollerKey, stand_in: StandIn) -> None:
+    async def _keep(self, key: PollerKey, stand_in: S) -> None:
         try:
             await stand_in.run()
         finally:
@@ -58,15 +61,25 @@ class PollingService:
                 del self.stand_ins[key]
 
 
+class PollingService(_Pollers["StandIn"]):
+    """The programs that follow services. Those that follow items have a bound of their own."""
+
+    def __init__(self, _registry: RegistryService) -> None:
+        super().__init__()
+        self.of_items: _Pollers[ItemStandIn] = _Pollers()
+
+
 @asynccontextmanager
 async def run(context: RunContext[PollingService, None]) -> AsyncIterator[None]:
     """Own the stand-ins' tasks."""
     service = context.service
     async with TaskGroup() as tasks:
-        service.start = tasks.create_task
+        service.start = service.of_items.start = tasks.create_task
         try:
             yield
         finally:
-            service.start = None
+            service.start = service.of_items.start = None
             for each in service.stand_ins.values():
                 each.end()
+            for other in service.of_items.stand_ins.values():
+                other.end()

@@ -228,7 +228,7 @@ _CLIENTS_OWN = """
     HELLO REGISTER CLAIM RENEW GOODBYE checks.report backup.taken
     rules.share-at-callee rules.take-at-callee rules.share-at-caller rules.take-at-caller
     transactions.begin transactions.decide transactions.join transactions.report transactions.take
-    transactions.finish renewInstance renewLeases reportCheck pollServices shareLimits
+    transactions.finish renewInstance renewLeases reportCheck pollServices shareLimits pollItems
 """
 """A program's own work, which is not audited."""
 

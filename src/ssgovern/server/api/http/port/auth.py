@@ -465,7 +465,8 @@ def _is_renewal(path: str) -> bool:
     is_of_one = path.endswith("/lease") and path.count("/") == RENEWAL.count("/")
     is_report = path.count("/") == REPORT.count("/") and path.split("/")[-2] == "checks"
     below = path.split("/")[FOLLOWING.count("/") - 1 :]
-    is_poll = len(below) > 1 and below[0] == "following" and below[2:] in ([], ["limits"])
+    is_poll = len(below) > 1 and below[0] == "following"
+    is_poll = is_poll and below[2:] in ([], ["limits"], ["items"])
     return is_of_one or is_report or (is_poll and path.startswith(PREFIX)) or path == RENEWALS
 
 

@@ -1,0 +1,1 @@
+"""The long poll by which a program without the SDK follows configuration items."""
