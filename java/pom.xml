@@ -95,6 +95,11 @@
       <scope>provided</scope>
     </dependency>
     <dependency>
+      <groupId>org.springframework.boot</groupId>
+      <artifactId>spring-boot-actuator</artifactId>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
       <groupId>org.apache.dubbo</groupId>
       <artifactId>dubbo</artifactId>
       <version>3.3.6</version>
@@ -173,7 +178,8 @@
             <exclude>org.springframework.cloud:spring-cloud-gateway-server-mvc</exclude>
             <!-- Kafka's and AMQP's libraries bring it, and with it Spring's balancer retries. -->
             <exclude>org.springframework.retry:spring-retry</exclude>
-            <!-- It is optional, and tests/compat runs the real one. -->
+            <!-- They are optional, and tests/compat runs the real ones. -->
+            <exclude>org.springframework.boot:spring-boot-actuator</exclude>
             <exclude>org.apache.dubbo:dubbo</exclude>
           </classpathDependencyExcludes>
         </configuration>

@@ -26,6 +26,7 @@ _JVM = ("-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx300m")
 _SERVLETS = "tomcat(?!-embed-el)|mvc|servlet|feign"
 _WITHOUT = {
     "Clients": "gateway",
+    "Configured": "gateway",
     "Edge": _SERVLETS,
     "MvcEdge": r"webflux|netty|gateway-server-\d|feign",
     "Admin": f"{_SERVLETS}|gateway",

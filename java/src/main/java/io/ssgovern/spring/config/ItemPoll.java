@@ -1,0 +1,172 @@
+package io.ssgovern.spring.config;
+
+import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.DiskCache;
+import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.nodes.Servers;
+import io.ssgovern.spring.nodes.Tls;
+import io.ssgovern.spring.nodes.Token;
+import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.settings.Settings;
+import java.io.IOException;
+import java.lang.management.ManagementFactory;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.TreeSet;
+import java.util.UUID;
+import javax.net.ssl.SSLContext;
+import org.springframework.boot.autoconfigure.ssl.PropertiesSslBundle;
+import org.springframework.boot.autoconfigure.ssl.SslProperties;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.core.env.Environment;
+import org.springframework.util.ClassUtils;
+
+/** Gets items from the nodes with {@code pollItems}, and from the disk. Needs no bean. */
+final class ItemPoll {
+  static final Duration WAIT = Duration.ofSeconds(5);
+
+  private static final int REPORT_CHARS_MAX = 200;
+
+  final Token token;
+  final String namespace;
+  private final Nodes nodes;
+  private final DiskCache cache;
+  private final String group;
+  private final Map<String, Object> program;
+  private String host;
+
+  ItemPoll(Environment environment) {
+    Binder binder = Binder.get(environment);
+    SsGovernProperties settings = binder.bindOrCreate("ssgovern", SsGovernProperties.class);
+    final Servers servers = new Servers(settings, environment);
+    token = Token.of(settings, environment);
+    namespace = settings.namespace();
+    group = settings.group();
+    boolean hasBundle =
+        Facts.present(settings.sslBundle()) != null
+            && ClassUtils.isPresent("org.springframework.boot.ssl.SslBundles", null);
+    SSLContext tls =
+        hasBundle ? Bundles.of(settings.sslBundle(), binder) : Tls.of(settings, servers, null);
+    nodes = new Nodes(servers, namespace, token, tls);
+    String service = Settings.or(settings.service(), environment, "spring.application.name");
+    String process = ManagementFactory.getRuntimeMXBean().getName();
+    Map<String, String> labels = new TreeMap<>(Settings.labelsOf(settings, environment));
+    program = Json.object("id", UUID.randomUUID().toString(), "labels", labels);
+    program.put("aliases", Arrays.asList(service, process.replaceFirst(".*@", "")));
+    program.put("name", (service.isEmpty() ? "spring" : service) + " (Spring, " + process + ")");
+    host = Facts.present(settings.host() == null ? chosenHost(environment) : settings.host());
+    String home = System.getProperty("user.home") + "/.cache/ss-govern/spring";
+    // Not the labels: a new version must start during an outage too.
+    Object scope = Arrays.asList("config", new TreeSet<>(servers.names), namespace, group, service);
+    cache =
+        new DiskCache(
+            binder.bind("ssgovern.cache-dir", String.class).orElse(home), Json.write(scope));
+  }
+
+  /** The address with which the application registers, unless the route to the nodes decides. */
+  private static String chosenHost(Environment environment) {
+    String bound = environment.getProperty("server.address", "").replaceAll("^[0.:]*$", "");
+    boolean isChosen =
+        Settings.namesUnder(environment, "spring.cloud.inetutils").stream()
+            .anyMatch(each -> each.matches("(?i).*(networks|interfaces).*"));
+    return bound.isEmpty() && isChosen
+        ? environment.getProperty("spring.cloud.client.ip-address", "")
+        : bound;
+  }
+
+  /**
+   * Reports what the application has, and returns {@code received} with the changes of the nodes.
+   * With no items, the application stops being a follower.
+   */
+  Map<ItemImport, Item> send(
+      Map<ItemImport, Item> received, Map<ItemImport, Item> used, Report report, Duration wait)
+      throws IOException {
+    List<Object> items = new ArrayList<>();
+    received.forEach(
+        (wanted, item) -> {
+          Map<String, Object> asked = Json.object("name", wanted.name, "group", groupOf(wanted));
+          asked.putAll(Json.object("received", item.tag, "version", used.get(wanted).version));
+          items.add(asked);
+        });
+    Map<String, Object> body = Json.object("items", items, "host", host());
+    body.putAll(program);
+    body.put("applying", report == Report.APPLYING);
+    body.put("rejection", shortened(report.rejection));
+    body.put("warning", shortened(report.warning));
+    String path = "following/" + Facts.quote(group, "") + "/items?wait=" + wait.getSeconds() + "s";
+    Map<ItemImport, Item> newest = new LinkedHashMap<>(received);
+    for (Json sent : nodes.send("POST", path, body, null, wait).get("items").list(each -> each)) {
+      for (ItemImport each : received.keySet()) {
+        if (each.name.equals(sent.text("name")) && groupOf(each).equals(sent.text("group"))) {
+          newest.put(each, new Item(sent));
+        }
+      }
+    }
+    return newest;
+  }
+
+  private synchronized String host() throws IOException {
+    host = host == null ? nodes.ownAddress() : host;
+    return host;
+  }
+
+  private String groupOf(ItemImport wanted) {
+    return wanted.group.isEmpty() ? group : wanted.group;
+  }
+
+  private static String shortened(String text) {
+    return text.substring(0, Math.min(text.length(), REPORT_CHARS_MAX));
+  }
+
+  /** Returns what was stored for the same imports. A secret has only its flag. Null for nothing. */
+  Map<String, Item> cached(Map<ItemImport, Item> imports) {
+    return cache.read(imports.keySet().toString(), stored -> stored.map(Item::new));
+  }
+
+  /** One file has all items, so that a start never mixes the versions of a release with others. */
+  void store(Map<ItemImport, Item> used) {
+    if (!used.containsValue(Item.UNKNOWN)) {
+      Map<String, Object> stored = new LinkedHashMap<>();
+      used.forEach((wanted, item) -> stored.put(wanted.toString(), item.forCache()));
+      cache.write(used.keySet().toString(), stored);
+    }
+  }
+
+  /** What has become of the items that were last received. Publishers see it. */
+  static final class Report {
+    static final Report APPLYING = new Report("", "");
+    static final Report APPLIED = new Report("", "");
+
+    final String rejection;
+    final String warning;
+
+    Report(String rejection, String warning) {
+      this.rejection = rejection;
+      this.warning = warning;
+    }
+  }
+
+  /** A class of its own, because Boot 2 has no SSL bundles. */
+  private static final class Bundles {
+    static SSLContext of(String name, Binder binder) {
+      SslProperties.Bundles all =
+          binder.bindOrCreate("spring.ssl", SslProperties.class).getBundle();
+      if (all.getPem().containsKey(name)) {
+        return PropertiesSslBundle.get(all.getPem().get(name)).createSslContext();
+      } else if (all.getJks().containsKey(name)) {
+        return PropertiesSslBundle.get(all.getJks().get(name)).createSslContext();
+      }
+      throw new IllegalArgumentException(
+          "ssgovern.ssl-bundle: define "
+              + name
+              + " under spring.ssl.bundle in the application's own files, because it is needed to"
+              + " read the configuration");
+    }
+  }
+}

@@ -1,0 +1,55 @@
+package io.ssgovern.spring.config;
+
+import java.io.PrintWriter;
+import java.io.StringWriter;
+import java.util.Comparator;
+import java.util.Set;
+import java.util.concurrent.ConcurrentSkipListSet;
+import java.util.regex.Pattern;
+
+/**
+ * The values of the secret items. Those of earlier versions stay, as a bean may still have them.
+ */
+final class Secrets {
+  static final String MASK = "******";
+
+  /** A shorter value, such as a digit, counts only as a word of its own. */
+  private static final int INSIDE_CHARS_MIN = 4;
+
+  /** The longest first, so that masking one value leaves no rest of another. */
+  private final Set<String> values =
+      new ConcurrentSkipListSet<>(
+          Comparator.comparing(String::length).reversed().thenComparing(Comparator.naturalOrder()));
+
+  void add(Item.Document document) {
+    document.getSource().values().forEach(each -> add(String.valueOf(each)));
+  }
+
+  void add(String value) {
+    if (!value.trim().isEmpty()) {
+      values.add(value.trim());
+    }
+  }
+
+  boolean isIn(String text) {
+    return !masked(text).equals(text);
+  }
+
+  String masked(String text) {
+    String left = text;
+    for (String each : values) {
+      left =
+          each.length() >= INSIDE_CHARS_MIN
+              ? left.replace(each, MASK)
+              : left.replaceAll("(?<![\\w.])" + Pattern.quote(each) + "(?![\\w.])", MASK);
+    }
+    return left;
+  }
+
+  /** Returns a stack trace that can be logged. */
+  String masked(Throwable failure) {
+    StringWriter trace = new StringWriter();
+    failure.printStackTrace(new PrintWriter(trace));
+    return masked(trace.toString());
+  }
+}

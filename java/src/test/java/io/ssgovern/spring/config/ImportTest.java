@@ -1,0 +1,342 @@
+package io.ssgovern.spring.config;
+
+import static java.util.Collections.singleton;
+import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertNull;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
+import static org.junit.jupiter.api.Assumptions.assumeFalse;
+
+import com.sun.net.httpserver.HttpExchange;
+import com.sun.net.httpserver.HttpServer;
+import io.ssgovern.spring.json.Json;
+import java.io.IOException;
+import java.net.InetSocketAddress;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.TreeMap;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+import org.springframework.beans.factory.annotation.Value;
+import org.springframework.boot.SpringBootVersion;
+import org.springframework.boot.context.config.ConfigDataEnvironmentPostProcessor;
+import org.springframework.boot.context.properties.ConfigurationProperties;
+import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
+import org.springframework.boot.env.RandomValuePropertySource;
+import org.springframework.cloud.autoconfigure.ConfigurationPropertiesRebinderAutoConfiguration;
+import org.springframework.cloud.autoconfigure.RefreshAutoConfiguration;
+import org.springframework.context.annotation.AnnotationConfigApplicationContext;
+import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.StandardEnvironment;
+import org.springframework.util.StreamUtils;
+
+/** Which items a start uses, and which versions a refresh accepts. Real nodes are in compat. */
+class ImportTest {
+  @TempDir Path cache;
+  private final Map<String, Map<String, Object>> items = new HashMap<>();
+  private final AnnotationConfigApplicationContext context =
+      new AnnotationConfigApplicationContext();
+  private volatile int status = 200;
+  private HttpServer node;
+  private StandardEnvironment environment;
+  private Refresh refresh;
+
+  /** Its bean has a value that a copy lacks. */
+  @ConfigurationProperties(prefix = "pool", ignoreUnknownFields = false)
+  public static class Pool {
+    private final String owner;
+    private int size;
+    private List<String> hosts = new ArrayList<>();
+
+    public Pool() {
+      this(null);
+    }
+
+    Pool(String owner) {
+      this.owner = owner;
+    }
+
+    public void setSize(int size) {
+      this.size = size;
+    }
+
+    public void setHosts(List<String> hosts) {
+      this.hosts = hosts;
+    }
+
+    /** Fails in every copy. */
+    public void setGuest(String guest) {
+      if (owner == null) {
+        throw new IllegalStateException("a guest needs an owner");
+      }
+    }
+  }
+
+  /** Spring creates it, so a copy has its defaults. */
+  @ConfigurationProperties("flags")
+  public static class Flags {
+    private final Map<String, String> names = new TreeMap<>();
+    private int maxWait = 5;
+
+    public Map<String, String> getNames() {
+      return names;
+    }
+
+    public int getMaxWait() {
+      return maxWait;
+    }
+
+    public void setMaxWait(int maxWait) {
+      this.maxWait = maxWait;
+    }
+  }
+
+  /** Its value comes through the constructor, which Boot 2 would need an annotation for. */
+  @ConfigurationProperties("frozen")
+  public static class Frozen {
+    public Frozen(String colour) {}
+  }
+
+  @EnableConfigurationProperties(Flags.class)
+  static class Beans {
+    @Bean
+    Pool pool() {
+      return new Pool("owner");
+    }
+
+    @Bean
+    StringBuilder banner(@Value("${banner}") String text, @Value("${random.uuid}") String id) {
+      return new StringBuilder(text);
+    }
+  }
+
+  @EnableConfigurationProperties(Frozen.class)
+  static class WithFrozen {}
+
+  @BeforeEach
+  void listen() throws IOException {
+    node = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    node.createContext("/", this::answer);
+    node.start();
+  }
+
+  @AfterEach
+  void stop() {
+    context.close();
+    node.stop(0);
+  }
+
+  private void answer(HttpExchange exchange) throws IOException {
+    String body = StreamUtils.copyToString(exchange.getRequestBody(), StandardCharsets.UTF_8);
+    List<Object> sent = new ArrayList<>();
+    for (Json asked : Json.parse(body).get("items").list(each -> each)) {
+      Map<String, Object> item = Json.object("name", asked.get("name"), "tag", "none");
+      item.put("group", asked.get("group"));
+      item.putAll(items.getOrDefault(asked.text("name"), new HashMap<>()));
+      if (!item.get("tag").equals(asked.text("received"))) {
+        sent.add(item);
+      }
+    }
+    byte[] bytes = Json.write(Json.object("items", sent)).getBytes(StandardCharsets.UTF_8);
+    exchange.sendResponseHeaders(status, bytes.length);
+    exchange.getResponseBody().write(bytes);
+    exchange.close();
+  }
+
+  private Map<String, Object> publish(String name, String content) {
+    int version = items.containsKey(name) ? (int) items.get(name).get("version") + 1 : 1;
+    items.put(name, Json.object("tag", "t" + version, "version", version, "content", content));
+    return items.get(name);
+  }
+
+  private Imports load(String imports, Object... properties) {
+    Map<String, Object> all = Json.object(properties);
+    Path file = cache.resolve("application.properties");
+    assertDoesNotThrow(() -> Files.write(file, singleton("spring.config.import=" + imports)));
+    all.put("spring.config.location", file.toUri().toString());
+    all.put("ssgovern.server", "127.0.0.1:" + node.getAddress().getPort());
+    all.put("ssgovern.cache-dir", cache.toString());
+    environment = new StandardEnvironment();
+    environment.getPropertySources().addFirst(new MapPropertySource("test", all));
+    ConfigurationPropertySources.attach(environment);
+    RandomValuePropertySource.addToEnvironment(environment);
+    ConfigDataEnvironmentPostProcessor.applyTo(environment);
+    new ImportLoading(0).load(environment);
+    return Imports.of(environment);
+  }
+
+  private String failure(String imports) {
+    return assertThrows(RuntimeException.class, () -> load(imports)).getMessage();
+  }
+
+  private void cacheAndLoseTheNode(String imports) {
+    status = 200;
+    Imports loaded = load(imports);
+    loaded.poll.store(loaded.used);
+    status = 503;
+  }
+
+  private Pool start(String content) {
+    publish("a.yaml", content);
+    final Imports imports = load("ssgovern:a.yaml,optional:ssgovern:b.yaml");
+    context.setEnvironment(environment);
+    context.register(
+        Beans.class,
+        RefreshAutoConfiguration.class,
+        ConfigurationPropertiesRebinderAutoConfiguration.class);
+    context.refresh();
+    refresh = new Refresh(context, imports);
+    return context.getBean(Pool.class);
+  }
+
+  private ItemPoll.Report refreshed() throws IOException {
+    Imports imports = Imports.of(environment);
+    Map<ItemImport, Item> used = imports.used;
+    return refresh.apply(imports.poll.send(used, used, ItemPoll.Report.APPLIED, ItemPoll.WAIT));
+  }
+
+  private ItemPoll.Report change(String content) throws IOException {
+    publish("a.yaml", content);
+    return refreshed();
+  }
+
+  private static void assertHas(String part, String text) {
+    assertTrue(text.contains(part), text);
+  }
+
+  @Test
+  void laterImportsAndProfilesWin() {
+    String[] weakestFirst = {"a.yaml", "b.yaml", "a-eu.yaml", "a-prod.yaml", "b-eu.yaml"};
+    for (int index = 0; index < weakestFirst.length; index++) {
+      String name = weakestFirst[index];
+      publish(name, String.format("{k%d: %s, k%d: %s}", index, name, index + 1, name));
+    }
+    load("ssgovern:a.yaml,ssgovern:b.yaml", "spring.profiles.active", "eu,prod");
+    for (int index = 0; index < weakestFirst.length; index++) {
+      assertEquals(weakestFirst[index], environment.getProperty("k" + index));
+    }
+  }
+
+  @Test
+  void theStoredTypeCountsWithoutAnExtension() {
+    publish("cart", "title=café").put("type", "properties");
+    publish("cart-default", "{\"size\": 2}").put("type", "json");
+    load("ssgovern:cart");
+    assertEquals("café 2", environment.resolvePlaceholders("${title} ${size}"));
+    items.get("cart").put("type", "text");
+    assertHas("has the type text", failure("ssgovern:cart"));
+  }
+
+  @Test
+  void whatWouldHaveNoEffectIsRefused() {
+    Map<String, String> refused = new LinkedHashMap<>();
+    refused.put("spring.config.import: [x]", "sets spring.config.import");
+    refused.put("spring.profiles: prod", "sets spring.profiles,");
+    refused.put("spring.profiles.group.prod: eu", "sets spring.profiles.group.prod");
+    refused.put("key: '{cipher}hunter2'", "has {cipher} in key");
+    refused.put("key: [hunter2", "at line 1");
+    refused.forEach(
+        (content, reason) -> {
+          publish("a.yaml", content);
+          assertHas(reason, failure("ssgovern:a.yaml"));
+          assertFalse(failure("ssgovern:a.yaml").contains("hunter2"));
+        });
+    assertHas("ssgovern:ITEM?group=GROUP", failure("ssgovern:a.yaml?refresh=true"));
+    assertNull(load("ssgovern:a.yaml", "ssgovern.enabled", "false"));
+  }
+
+  @Test
+  void anOutageNeedsTheCacheUnlessTheImportIsOptional() {
+    publish("a.yaml", "title: cached");
+    status = 503;
+    assertHas("ssgovern:a.yaml is not cached", failure("ssgovern:a.yaml"));
+    assertHas("no node answers", load("optional:ssgovern:a.yaml").startWarning);
+    assertNull(environment.getProperty("title"));
+    cacheAndLoseTheNode("ssgovern:a.yaml");
+    load("ssgovern:a.yaml");
+    assertEquals("cached", environment.getProperty("title"));
+  }
+
+  @Test
+  void theCacheIsNoWayAroundRefusalsOrSecrets() {
+    publish("a.yaml", "title: cached");
+    cacheAndLoseTheNode("ssgovern:a.yaml");
+    status = 401;
+    assertHas("ssgovern.token", failure("ssgovern:a.yaml"));
+    publish("a-default.yaml", "key: hunter2").put("secret", true);
+    cacheAndLoseTheNode("ssgovern:a.yaml");
+    assertHas("ssgovern:a-default.yaml is secret", failure("ssgovern:a.yaml"));
+    load("optional:ssgovern:a.yaml");
+    assertEquals("cached none", environment.resolvePlaceholders("${title} ${key:none}"));
+  }
+
+  @Test
+  void noBeanChangesUnlessAllCan() throws IOException {
+    final Pool pool = start("{banner: hi, pool.size: '${base}', base: 1}");
+    String hosts = "pool.hosts: [x], pool.size: '${base}'";
+    assertEquals(
+        "pool.size is no valid int", change("{banner: hi, base: x, " + hosts + "}").rejection);
+    assertEquals(
+        "${banner} of the bean banner has no value", change("{base: 2, " + hosts + "}").rejection);
+    assertEquals("pool.sise is unknown", change("{banner: hi, pool.sise: 2}").rejection);
+    items.remove("a.yaml");
+    assertHas("ssgovern:a.yaml does not exist", refreshed().rejection);
+    assertEquals("1 []", pool.size + " " + pool.hosts);
+    assertEquals("1", environment.getProperty("base"));
+  }
+
+  @Test
+  void faultsOfTheCopyAloneRejectNothing() throws IOException {
+    Pool pool = start("{banner: hi, pool: {size: 1, guest: g}}");
+    assertEquals("", change("{banner: hi, pool: {size: 2, guest: g}}").rejection);
+    assertEquals(2, pool.size);
+  }
+
+  @Test
+  void whatNeedsRestartingIsNamedUntilItIsUndone() throws IOException {
+    start("{banner: hi, pool: {size: 1, hosts: [x, y]}}");
+    assertEquals("", change("{banner: hi, pool: {size: 2, hosts: [x]}}").warning);
+    String stale =
+        "it needs a restart to apply ${banner} of the bean banner, server.port,"
+            + " the removal of pool.hosts";
+    assertEquals(stale, change("{banner: ho, server.port: 1, pool.size: 2}").warning);
+    assertEquals(stale, change("{banner: ho, server.port: 1, pool.size: 3}").warning);
+    assertEquals("", change("{banner: hi, pool: {size: 3, hosts: [z]}}").warning);
+  }
+
+  @Test
+  void removedPropertiesReturnToTheirDefaults() throws IOException {
+    start("{banner: hi, flags: {max-wait: 9, names: {a: x, b: y}, unknown: 1}}");
+    assertEquals("", change("{banner: hi, flags.names.b: y}").warning);
+    Flags flags = context.getBean(Flags.class);
+    assertEquals("5 {b=y}", flags.maxWait + " " + flags.names);
+  }
+
+  @Test
+  void immutableBeansNeedRestarting() throws IOException {
+    assumeFalse(SpringBootVersion.getVersion().startsWith("2."));
+    context.register(WithFrozen.class);
+    start("{banner: hi, frozen.colour: red}");
+    assertHas("restart to apply frozen.colour", change("{banner: hi, frozen.colour: tan}").warning);
+  }
+
+  @Test
+  void shortSecretsAreMaskedOnlyAsWords() {
+    Secrets secrets = new Secrets();
+    Stream.of("7", "hunter", "hunter2", " ").forEach(secrets::add);
+    assertEquals("\"******\" of 7421 in a******b", secrets.masked("\"7\" of 7421 in ahunter2b"));
+  }
+}
