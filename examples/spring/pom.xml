@@ -23,16 +23,11 @@
   </dependencyManagement>
 
   <dependencies>
-    <!-- Was: spring-cloud-starter-alibaba-nacos-discovery -->
+    <!-- Was: spring-cloud-starter-alibaba-nacos-discovery and -config -->
     <dependency>
       <groupId>io.ssgovern</groupId>
       <artifactId>ss-govern-spring-boot-starter</artifactId>
       <version>0.8.0-SNAPSHOT</version>
-    </dependency>
-    <dependency>
-      <groupId>com.alibaba.cloud</groupId>
-      <artifactId>spring-cloud-starter-alibaba-nacos-config</artifactId>
-      <version>2025.0.0.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

@@ -26,7 +26,6 @@ _RULES = (
 _QUICKLY = ("--steps", "50%", "--step-time", "20s", "--calls", "20", "--watch", "10s")
 _QUICKLY += ("--grace", "1s")
 _FROM_THE_ENVIRONMENT = "io.opentelemetry.sdk.autoconfigure.EnvironmentResourceProvider"
-_NACOS_PORT = free_port()
 
 
 def cart(spring: SpringSite, version: str, *settings: str, traced_to: int = 0) -> Program:
@@ -35,7 +34,6 @@ def cart(spring: SpringSite, version: str, *settings: str, traced_to: int = 0) -
     return spring.spring(
         [*agent, "-jar", BUILT / "example/target/cart.jar"],
         f"spring.application.version={version}",
-        f"spring.cloud.nacos.server-addr=127.0.0.1:{_NACOS_PORT}",
         *settings,
         OTEL_EXPORTER_OTLP_ENDPOINT=f"http://127.0.0.1:{traced_to}",
         OTEL_RESOURCE_ATTRIBUTES=f"service.name=cart,service.version={version}",
@@ -55,7 +53,7 @@ def publish_title(spring: SpringSite, title: str) -> None:
 
 @pytest.fixture(scope="module")
 def running() -> Iterator[SpringSite]:
-    with spring_site("--nacos-port", str(_NACOS_PORT)) as spring:
+    with spring_site() as spring:
         spring.site.apply(*_RULES, options="")
         spring.python("stock")
         yield spring

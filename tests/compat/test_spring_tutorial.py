@@ -17,7 +17,6 @@ def test_every_command_prints_what_the_page_shows(tmp_path: Path) -> None:
     (tmp_path / "target").symlink_to(BUILT / "example/target")
     variables = {
         "SSGOVERN_SERVER": "127.0.0.1:7421",
-        "SPRING_CLOUD_NACOS_SERVER_ADDR": "127.0.0.1:8848",
         "JAVA_TOOL_OPTIONS": f"-XX:TieredStopAtLevel=1 -Duser.home={tmp_path}",
     }
     Reader(tmp_path).follow("en/tutorials/spring.md", variables)
