@@ -213,15 +213,16 @@ def test_keyboard_focus_is_preserved(registry: ssgovern.blocking.Registry, open_
 
 
 def test_instance_is_drained(registry: ssgovern.blocking.Registry, open_page: Open) -> None:
-    """A drained instance is removed once the subscribers have applied the change."""
+    """A drained instance stays listed and disabled, and the subscribers have applied that."""
     with registry.subscribe("stock") as stock:
         page = open_page("/services/default/default/stock")
         row = page.locator("#instances > tr").filter(has_text="stock-3")
         row.get_by_role("button", name="Drain").click()
         page.locator("#ask").get_by_role("button", name="Drain").click()
         expect(page.locator("#toasts")).to_contain_text("stock-3 is drained")
-        expect(row).to_have_count(0)
-        wait_until(lambda: len(stock.instances) == 3)
+        expect(row.get_by_role("button", name="Enable")).to_be_visible()
+        assert [each.enabled for each in stock.instances if each.id == "stock-3"] == [False]
+    registry.deregister("stock", "stock-3", any_owner=True)
 
 
 def test_scripts_are_text(registry: ssgovern.blocking.Registry, open_page: Open) -> None:
