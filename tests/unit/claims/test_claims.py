@@ -36,6 +36,7 @@ from support.ports import free_port
 
 import ssgovern
 from ssgovern import limits
+from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
 from ssgovern.capabilities.rules import consumers
 from ssgovern.protocols.nacos import limits as nacos_limits
 
@@ -192,7 +193,7 @@ class Subject:
     def having(self, method: str) -> list[Any]:
         return [each for each in self.programs if hasattr(each, method)]
 
-    async def _publish(self, item: str, text: str) -> str:
+    async def _publish(self, item: str, text: str) -> None:
         # The operator proposes, because the admin cannot approve a proposal of its own.
         await approved(self.site, self.site.http(f"PUT /config/default/{item}", content=text))
 
@@ -201,11 +202,15 @@ class Subject:
             path = f"/services/default/{self.name}/instances/{name}"
             await self.site.http(f"PUT {path}", host="127.0.0.1", port=port, ephemeral=False)
             await self.site.http(f"PATCH {path}", enabled=True, reset=True)
+        # A program that has refused the last change looks as if it had this one already.
+        claim = await self.site.command(f"update {self.name} a --enable --wait {_LONG_S}")
+        assert claim.is_confirmed, claim
         await self.until_share(0.25, 0.75)
 
     async def reset_item(self, number: int = 2) -> str:
         """Return the item's newest version."""
         await self._publish(f"{self.name}.yaml", f"n: {number}")
+        assert await wait_for_programs(self.site.admin, f"{self.name}.yaml", "default", _LONG_S)
         for each in self.having("value"):
             await eventually(partial(_has_value, each, number), each)
         return str((await self._items.get(f"{self.name}.yaml")).version)
@@ -216,6 +221,7 @@ class Subject:
         await approved(self.site, self.site.http("POST /rules/default", content=text))
         await self.until_share(*((0, 0) if is_on else (0.25, 0.75)), self.ruled)
         [found] = [e for e in await self._items.items(f"@{self.name}/") if "switch" in e.name]
+        assert await self._items.wait_applied(found.name, timeout=_LONG_S)
         return str(found.version.version)
 
     @property
