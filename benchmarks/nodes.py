@@ -28,6 +28,8 @@ FORM_S_MAX = 30.0
 _STOP_S_MAX = 30.0
 _POLL_S = 0.1
 NAMESPACE, GROUP = "prod", "DEFAULT"
+HTTP_PORT = "HTTP_PORT"
+"""In a cluster's options, this word stands for each node's `http_port`."""
 
 
 class Node:
@@ -36,7 +38,8 @@ class Node:
     def __init__(self, number: int, place: Place, options: Sequence[str]) -> None:
         self.number = number
         self._place = place
-        self._options = options
+        self.http_port = free_port()
+        self._options = [str(self.http_port) if each == HTTP_PORT else each for each in options]
         self.address: Address = (HOST, free_port())
         self._process: subprocess.Popen[bytes] | None = None
 

@@ -16,7 +16,7 @@ from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.store import RuleStore
 
 _SPRING = "Spring Cloud LoadBalancer"
-_STARTER = Path(__file__).parents[1] / "java"
+STARTER = Path(__file__).parents[1] / "java"
 _INSTANCES = 100
 _CHOOSING = f"Spring starter: choosing one of {_INSTANCES} instances under three rules"
 _THREE_RULES = """{kind: route, service: orders, rules: [
@@ -27,7 +27,7 @@ _THREE_RULES = """{kind: route, service: orders, rules: [
 _ONE_VERSION = "{{kind: route, service: orders, rules: [{{to: {{version: {}}}}}]}}"
 
 
-async def _maven(folder: Path, *arguments: str) -> None:
+async def maven(folder: Path, *arguments: str) -> None:
     process = await asyncio.create_subprocess_exec("mvn", "-q", "-B", *arguments, cwd=folder)
     if await process.wait():
         raise RuntimeError(f"mvn {' '.join(arguments)} failed in {folder}")
@@ -35,11 +35,11 @@ async def _maven(folder: Path, *arguments: str) -> None:
 
 async def _build(bench: Bench) -> Path:
     bench.say("building the starter")
-    await _maven(_STARTER, "-Dmaven.test.skip", "install")
-    version = re.findall("<version>(.+)</version>", (_STARTER / "pom.xml").read_text())[0]
+    await maven(STARTER, "-Dmaven.test.skip", "install")
+    version = re.findall("<version>(.+)</version>", (STARTER / "pom.xml").read_text())[0]
     folder = bench.directory / "spring-starter"
     shutil.copytree(Path(__file__).parent / "peers/spring_starter", folder, dirs_exist_ok=True)
-    await _maven(folder, f"-Dstarter={version}", "package")
+    await maven(folder, f"-Dstarter={version}", "package")
     return folder / "target/choosing.jar"
 
 
