@@ -19,13 +19,6 @@
         <type>pom</type>
         <scope>import</scope>
       </dependency>
-      <dependency>
-        <groupId>com.alibaba.cloud</groupId>
-        <artifactId>spring-cloud-alibaba-dependencies</artifactId>
-        <version>2025.0.0.0</version>
-        <type>pom</type>
-        <scope>import</scope>
-      </dependency>
     </dependencies>
   </dependencyManagement>
 
@@ -34,30 +27,6 @@
       <groupId>io.ssgovern</groupId>
       <artifactId>ss-govern-spring-boot-starter</artifactId>
       <version>0.8.0-SNAPSHOT</version>
-    </dependency>
-    <dependency>
-      <groupId>com.alibaba.cloud</groupId>
-      <artifactId>spring-cloud-starter-alibaba-nacos-config</artifactId>
-    </dependency>
-    <dependency>
-      <groupId>com.alibaba.cloud</groupId>
-      <artifactId>spring-cloud-starter-alibaba-sentinel</artifactId>
-      <exclusions>
-        <!-- The dashboard's port 8719 has no login, so any machine could change the rules. -->
-        <exclusion>
-          <groupId>com.alibaba.csp</groupId>
-          <artifactId>sentinel-transport-simple-http</artifactId>
-        </exclusion>
-      </exclusions>
-    </dependency>
-    <dependency>
-      <groupId>com.alibaba.csp</groupId>
-      <artifactId>sentinel-transport-common</artifactId>
-      <version>1.8.9</version>
-    </dependency>
-    <dependency>
-      <groupId>com.alibaba.csp</groupId>
-      <artifactId>sentinel-datasource-nacos</artifactId>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

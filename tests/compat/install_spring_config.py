@@ -1,4 +1,4 @@
-"""Build the original Config Server, its clients, and two applications of Spring Cloud Alibaba.
+"""Build the original Config Server, its clients, and the applications under access control.
 
 They go to .compat/spring-config/. Run install_spring.py first, which installs the starter.
 """

@@ -1,4 +1,4 @@
-"""Spring Cloud Alibaba under access control: the tutorial, and the newest releases."""
+"""Spring under access control: the tutorial, and Spring Cloud Alibaba's newest releases."""
 
 from __future__ import annotations
 
@@ -49,13 +49,12 @@ def test_the_tutorial_shows_the_examples_settings() -> None:
 
 @pytest.mark.skipif(not is_installed("java"), reason="OpenTelemetry's agent is not installed")
 def test_every_command_prints_what_the_page_shows(tmp_path: Path) -> None:
-    """The starter, Nacos's client, Sentinel and the agent all work with the page's role."""
+    """The starter and the agent both work with the page's role."""
     (tmp_path / "target").symlink_to(BUILT / "example/target")
     agent = "opentelemetry-javaagent.jar"
     (tmp_path / agent).symlink_to(TOOLS / "java" / agent)
     variables = {
         "NODES_HTTP": "127.0.0.1:7421",
-        "NODES_NACOS": "127.0.0.1:8848",
         "JAVA_TOOL_OPTIONS": f"-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Duser.home={tmp_path}",
         "SS_GOVERN_TELEMETRY_START": "auto",
         "SS_GOVERN_TELEMETRY_HTTP_PORT": str(_OTLP_PORT),

@@ -6,7 +6,7 @@ import org.springframework.core.env.Environment;
 import org.springframework.web.bind.annotation.GetMapping;
 import org.springframework.web.bind.annotation.RestController;
 
-/** An ordinary Spring Cloud Alibaba service: none of its code names ss-govern. */
+/** An ordinary Spring service: none of its code names ss-govern. */
 @SpringBootApplication
 @RestController
 public class Orders {
