@@ -220,6 +220,9 @@ def test_a_gateway_obeys(stage: Stage, release: str, main: str) -> None:
         stage.clear()
     stage.publish("flaky.breaker", _BREAKER)
     assert [stage.call(program, "/500")[::2] for _ in "abc"] == [(500, 1), (500, 1), (503, 0)]
+    # Regression: this was an error, with Spring's error page. A CircuitBreaker filter that all
+    # routes shared counted these errors, and then stopped the routes to healthy services.
+    assert stage.call(program, "/200") == (503, "", 0)
     stage.publish("flaky.breaker", f"{_BREAKER}, fallback: probed")
     assert stage.call(program, "/200") == (200, '"fallback"', 0)
     stage.has_status("flaky", "enforced")

@@ -6,6 +6,7 @@ import io.ssgovern.spring.clients.ReactiveAttempts;
 import io.ssgovern.spring.clients.Statuses;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.rules.Answer;
+import io.ssgovern.spring.rules.Refusal;
 import java.net.InetSocketAddress;
 import java.net.URI;
 import java.util.Map;
@@ -100,11 +101,12 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
   }
 
   /** Leaves the response open, as a real one is, so that the route's filters can change it. */
-  private static ServerHttpResponse respond(
-      ServerWebExchange exchange, Attempts call, Answer answer) {
-    if (!call.refusal().hasSubstitute()) {
-      // An error reaches the fallback of a route's CircuitBreaker filter.
-      throw new ResponseStatusException(answer.status, call.refusal().describe(call.service), null);
+  private ServerHttpResponse respond(ServerWebExchange exchange, Attempts call, Answer answer) {
+    // A CircuitBreaker filter counts every error, and is often shared by all routes. So the errors
+    // of one service's open breaker would stop the healthy services too.
+    Refusal why = call.refusal();
+    if (!why.hasSubstitute() && (!isFull || "deadline".equals(why.kind))) {
+      throw new ResponseStatusException(answer.status, why.describe(call.service), null);
     }
     ServerHttpResponse response = exchange.getResponse();
     response.setRawStatusCode(answer.status);
