@@ -19,7 +19,13 @@ const calls = {
 };
 
 const server = new grpc.Server();
-server.addService(shop.Orders.service, { Place: (call, reply) => calls[call.request.value](reply) });
-server.bindAsync(`127.0.0.1:${process.argv[2]}`, grpc.ServerCredentials.createInsecure(), (error) => {
-  if (error) throw error;
+server.addService(shop.Orders.service, {
+  Place: (call, reply) => calls[call.request.value](reply),
 });
+server.bindAsync(
+  `127.0.0.1:${process.argv[2]}`,
+  grpc.ServerCredentials.createInsecure(),
+  (error) => {
+    if (error) throw error;
+  },
+);
