@@ -17,6 +17,7 @@ PAGE_OF_SETTINGS = {
     "alibaba": "migrate/nacos.md",
     "sentinel": "migrate/nacos.md",
     "starter": "migrate/nacos.md",
+    "full": "reference/client-faults.md",
     "eureka": "migrate/eureka.md",
     "consul": "migrate/consul.md",
     "zookeeper": "migrate/zookeeper.md",
@@ -30,7 +31,7 @@ class Application(NamedTuple):
 
     name: str
     page: str
-    """The page in migrate/ that shows how it gets its token."""
+    """The page that shows how it gets its token. A bare name is a page in migrate/."""
     settings: str = ""
     """Its files in stock/settings/. The applications in Go and Python have none."""
     group: str = "default"
@@ -50,8 +51,15 @@ class Application(NamedTuple):
         """Whether it has Dubbo, Sentinel and Seata."""
         return "alibaba" in self.settings
 
+    @property
+    def is_full(self) -> bool:
+        """Whether it has only the starter, which enforces its limit and its breaker."""
+        return self.settings == "full"
+
     def needs(self) -> list[str]:
         """Return its options of `access grant`, from the manual."""
+        if self.is_full:
+            return documented_needs(self.page, "shop-full3")
         shown = "shop-alibaba" if self.page == "nacos" else self.service
         options = documented_needs(f"migrate/{self.page}", shown)
         return options if self.is_spring else [*options[: options.index("--uses") + 1], "config"]
@@ -94,6 +102,9 @@ ALL = (
     Application("zookeeper", "zookeeper", "zookeeper"),
     Application("go", "nacos", group="shop"),
     Application("python", "nacos", group="shop"),
+    Application("full2", "reference/client-faults", "full"),
+    Application("full3", "reference/client-faults", "full"),
+    Application("full4", "reference/client-faults", "full"),
 )
 
 

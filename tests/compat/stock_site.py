@@ -26,6 +26,7 @@ import dns.resolver
 from pages import INSTALLED, ROOT
 from programs import Program
 from stock_applications import ALL, Application
+from stock_guards import BREAKER, LEDGER_PORT, Ledger, assert_breaker_acts, assert_limit_acts
 from stock_watch import CALLS, Watch, fetch, repeat
 from support.clusters import Cluster, is_whole
 from support.disks import SmallDisk
@@ -38,7 +39,7 @@ from ssgovern import blocking
 from ssgovern.server.service.access import new_token
 
 OPERATOR = 4
-"""The machine of the test, the gateway and the service `catalog`."""
+"""The machine of the test, the gateway and the services `catalog` and `ledger`."""
 MACHINES = OPERATOR + 2 * len(ALL)
 LOGS = INSTALLED / "logs/stock"
 WAIT_S_MAX = 240
@@ -105,6 +106,9 @@ class Process:
     def fetch(self, path: str, method: str = "GET") -> tuple[int, str]:
         return fetch(f"http://{self.host}:8080/{path}", method)
 
+    def status_of(self, path: str) -> int:
+        return self.fetch(path)[0]
+
     def observe(self, subject: str) -> None:
         request = partial(self.fetch, self._paths[subject])
         self.watch.observe(subject, self._title if subject == "title" else request)
@@ -116,7 +120,7 @@ class Process:
         return self.fetch("title")
 
     def is_limited(self) -> bool:
-        return any(self.fetch("search")[0] == 429 for _ in range(10))
+        return any(self.status_of("search") == 429 for _ in range(10))
 
 
 class StockSite:
@@ -138,10 +142,11 @@ class StockSite:
         self._start_cluster(f"--access-admin-token-hash={admin.id}:{admin.hash.hex()}")
         self._grant_access()
         self._start_catalog()
+        self._start_ledger()
         self.change()
         self._start_gateway()
         for application in applications:
-            if application.is_alibaba:
+            if application.is_alibaba or application.is_full:
                 self._apply(_LIMIT % application.service, application.group)
             self.adopt(self.start(application))
             self._follow(application)
@@ -185,14 +190,23 @@ class StockSite:
                 password = self.secrets[each.name] = secrets.token_hex(12)
                 self.run(f"access users add shop --role {made['role']} --password-stdin", password)
 
+    def _serve(self, server: ThreadingHTTPServer) -> None:
+        thread = threading.Thread(target=self._stack.enter_context(server).serve_forever)
+        thread.start()
+        self._stack.callback(thread.join)
+        self._stack.callback(server.shutdown)
+
+    def _start_ledger(self) -> None:
+        host = self.hosts.address(OPERATOR)
+        self._ledger = Ledger(host)
+        self._serve(self._ledger)
+        self.registry.register("ledger", host=host, port=LEDGER_PORT, ephemeral=False)
+        self._apply(BREAKER, "default")
+
     def _start_catalog(self) -> None:
         host = self.hosts.address(OPERATOR)
         for port in _CATALOG_PORTS:
-            server = self._stack.enter_context(ThreadingHTTPServer((host, port), _Catalog))
-            thread = threading.Thread(target=server.serve_forever)
-            thread.start()
-            self._stack.callback(thread.join)
-            self._stack.callback(server.shutdown)
+            self._serve(ThreadingHTTPServer((host, port), _Catalog))
             for group in ("default", "shop"):
                 self.registry.register(
                     "catalog", group=group, host=host, port=port, ephemeral=False
@@ -395,6 +409,13 @@ class StockSite:
             wait_until(partial(self.instances_of, process), lambda name=name: f"{name} is unlisted")
             if process.application.is_alibaba:
                 wait_until(process.is_limited, lambda name=name: f"{name} has lost its limit")
+
+    def assert_guards_act(self) -> None:
+        """Try the limit and the breaker of each application that has only the starter."""
+        for name, process in self.processes.items():
+            if process.application.is_full:
+                assert_limit_acts(name, process.status_of)
+                assert_breaker_acts(name, process.status_of, self._ledger, process.host)
 
     def gather_clients(self) -> None:
         """Drive every client that chooses its own node to node 1, so that a fault hits them all."""

@@ -104,6 +104,7 @@ def test_the_least_rights_are_enough(site: StockSite) -> None:
     """With the roles of `access grant`, the applications start and work without one refusal."""
     site.change()
     site.until_well()
+    site.assert_guards_act()
     logs = (path for node in site.cluster.nodes.values() for path in node.data_dir.glob("audit*"))
     entries = [line for path in logs for line in path.read_text().splitlines()]
     assert any("service.default." in each for each in entries), "the audit log is read"
@@ -182,7 +183,9 @@ def test_clients_leave_a_faulty_node(site: StockSite, fault: Fault, measured: li
             staying = ("dns",) if fault in (cut_off, large_packets) else ()
             site.until_none(Watch.behind, but=staying)
             late.update(name for name in staying if site.watches[name].behind())
+            site.assert_guards_act()
         site.until_well()
+        site.assert_guards_act()
 
 
 @pytest.mark.parametrize("fault", [lost_majority, all_restart, restore])
@@ -193,8 +196,10 @@ def test_clients_outlast_an_outage(site: StockSite, fault: Fault, measured: list
         with ExitStack() as repairs:
             fault(site, repairs)
             time.sleep(FAULT_S)
+            site.assert_guards_act()
         site.change()
         site.until_well()
+        site.assert_guards_act()
 
 
 def start_successors(site: StockSite) -> list[Process]:
