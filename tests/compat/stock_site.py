@@ -151,6 +151,8 @@ class StockSite:
             self.adopt(self.start(application))
             self._follow(application)
         self.until_well()
+        # Without nodes, an application knows only the services that it has called before.
+        self.assert_guards_act()
 
     def _start_cluster(self, *flags: str) -> None:
         self.disk = SmallDisk(self.root / "disk", "256m")
