@@ -232,6 +232,8 @@ class Node:
         self.secrets = ClusterSecrets(config)
         self.access = open_access(config, runtime, self.secrets)
         """Authentication and authorization."""
+        # The HTTP port opens before the tokens are loaded, and must not call them unknown.
+        self.access.is_behind = lambda: True
         self.access_commands = AccessCommands(self.decide_access, runtime)
         self.audit = Audit(runtime.wall_ms)
         self.fitness = Fitness(asyncio.get_running_loop().time)
@@ -359,6 +361,8 @@ class Node:
         if not config.is_clustered:
             await set_up_users(config, self.access, root, self._runtime)
         brought = access_cluster.begin(config, self.access, root, identity)
+        # A cluster's tokens are in its metadata, so its membership says when they are loaded.
+        self.access.is_behind = lambda: config.is_clustered
         snapshot_disk = self._open_disk(f"{config.data_dir}/snapshots")
         recovered = await recover(
             self._open_disk(f"{config.data_dir}/wal"),

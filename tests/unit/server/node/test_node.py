@@ -8,8 +8,9 @@ import pytest
 from support.builders import BILLING
 from support.nodes import RefusedError, config_of, run_world, serving
 
-from ssgovern.errors import ErrorCode
+from ssgovern.errors import ErrorCode, UnauthenticatedError, UnavailableError
 from ssgovern.model import SHARDS
+from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node, NodeReady
 from ssgovern.server.node.shards.recovery import StartProgress
 from ssgovern.sim.world.disk import UNLIMITED
@@ -241,3 +242,35 @@ def test_a_node_can_stop_during_recovery() -> None:
 
     run_world(0, first, second, third)
     assert (len(read), ready) == (1, [])
+
+
+@pytest.mark.parametrize("is_clustered", [False, True])
+def test_a_node_calls_no_token_unknown_before_it_has_loaded_them(is_clustered: bool) -> None:
+    """The HTTP port is open during recovery, and a client gives up when its token is rejected."""
+    refusals: list[type] = []
+    member = {
+        "node.id": "1",
+        "cluster.candidates": "1@127.0.0.1:7420",
+        "cluster.secret": "KqWm3-zR8vLp0-Xc7Tn2-Hd5Yb9",
+    }
+    settings = {"data_dir": DATA, "http.port": "0", **(member if is_clustered else {})}
+
+    async def first(runtime: SimRuntime) -> None:
+        async with serving(config_of(DATA), runtime) as stage:
+            await (await stage.client("a")).register("one")
+
+    async def second(runtime: SimRuntime) -> None:
+        def on_progress(_: StartProgress) -> None:
+            refusals.append(type(node.access.refusal("unknown")))
+            node.stop()
+
+        node = Node(load_config(None, {}, settings), runtime, on_progress=on_progress)
+        refusals.append(type(node.access.refusal("unknown")))
+        await node.run()
+
+    run_world(0, first, second)
+    # A single node has loaded its tokens before it reads its log.
+    assert refusals == [
+        UnavailableError,
+        UnavailableError if is_clustered else UnauthenticatedError,
+    ]
