@@ -71,7 +71,8 @@ async def guarding(bench: Bench) -> list[Result]:
         words = f"-f 1 {rounds} -w 1 -r 1 -t {threads} -bm avgt -tu s -foe true -rf json".split()
         with on_cores([*{*bench.server_cores, *bench.load_cores}]):
             jmh = await asyncio.create_subprocess_exec(
-                *("java", *options, "-cp", path, "org.openjdk.jmh.Main", *words, "-rff", file),
+                *("java", *options, "-cp", path, "org.openjdk.jmh.Main", *words, "-rff"),
+                file,
                 stdout=asyncio.subprocess.PIPE,
             )
         printed = (await jmh.communicate())[0].decode()
