@@ -151,7 +151,8 @@ public final class Nodes {
   }
 
   private static Json checked(int status, Json answer) throws IOException {
-    if (status >= 500) {
+    // A slow upload (408) and a shard that has just moved (421) are no fault of the request.
+    if (status >= 500 || status == 408 || status == 421) {
       throw new IOException(status + " " + answer.text("detail"));
     } else if (status >= 300) {
       String detail = answer.text("detail");

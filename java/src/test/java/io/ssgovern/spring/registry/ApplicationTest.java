@@ -37,9 +37,11 @@ class ApplicationTest extends Fixture {
     assertEquals(0, sent("PUT").size());
   }
 
-  @Test
-  void processThatNeverRegisteredStopsWithoutThePause() {
-    failures.put("", 503);
+  /** Regression: 421, which a node answers while a shard moves, made the start fail. */
+  @ParameterizedTest
+  @CsvSource({"408", "421", "503"})
+  void startOutlastsPassingFaultsAndStopsWithoutThePause(int status) {
+    failures.put("", status);
     start("ssgovern.port", 80, "ssgovern.drain-pause", "1h");
     assertFalse(sent("PUT").isEmpty());
     context.close();
