@@ -9,7 +9,6 @@ from __future__ import annotations
 import contextlib
 import os
 import pickle
-import pkgutil
 import resource
 import signal
 import subprocess
@@ -21,7 +20,7 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, OverloadedError
-from ssgovern.moved_modules import ORIGINS, translated
+from ssgovern.runtime.pickling import pickle_for_parent
 
 _PROGRAM = (
     "import sys; sys.path[:] = sys.argv[1:]; from ssgovern.runtime.worker import work; work()"
@@ -99,17 +98,6 @@ def _end(process: subprocess.Popen[bytes]) -> None:
         process.communicate()
 
 
-class _AnswerPickler(pickle.Pickler):
-    """Names classes by their oldest paths, because the node may predate the installed code."""
-
-    def reducer_override(self, value: object) -> Any:
-        if isinstance(value, type):
-            path = translated(value.__module__, ORIGINS)
-            if path != value.__module__:
-                return pkgutil.resolve_name, (f"{path}:{value.__qualname__}",)
-        return NotImplemented
-
-
 def work() -> None:
     """Serve calls from standard input until EOF."""
     requests = sys.stdin.buffer
@@ -134,5 +122,5 @@ def work() -> None:
             answer = function(*args), None
         except Exception as error:  # noqa: BLE001 (it is raised where the answer is awaited)
             answer = None, error
-        _AnswerPickler(answers).dump(answer)
+        answers.write(pickle_for_parent(answer))
         answers.flush()
