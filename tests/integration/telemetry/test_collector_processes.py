@@ -261,7 +261,8 @@ def test_counts_are_restored_once_and_only_from_a_sound_file(
         b"",
         sound[:-1],
         sound[:at],
-        sound[:at] + b"damage" + sound[at + 6 :],
+        # A few other bytes can inflate to the same content, because most of it is zeros.
+        sound[:at] + b"damage" * 100 + sound[at + 600 :],
     ):
         damaged.write_bytes(content)
         run("telemetry", "restore", damaged, "--dir", new, fails_with="is damaged")
