@@ -207,12 +207,15 @@ class Subject:
         assert claim.is_confirmed, claim
         await self.until_share(0.25, 0.75)
 
-    async def reset_item(self, number: int = 2) -> str:
-        """Return the item's newest version."""
+    async def change_item(self, number: int) -> None:
         await self._publish(f"{self.name}.yaml", f"n: {number}")
-        assert await wait_for_programs(self.site.admin, f"{self.name}.yaml", "default", _LONG_S)
         for each in self.having("value"):
             await eventually(partial(_has_value, each, number), each)
+
+    async def reset_item(self, number: int = 2) -> str:
+        """Return the item's newest version, once every follower has confirmed it."""
+        await self.change_item(number)
+        assert await wait_for_programs(self.site.admin, f"{self.name}.yaml", "default", _LONG_S)
         return str((await self._items.get(f"{self.name}.yaml")).version)
 
     async def reset_switch(self, *, is_on: bool = False) -> str:
@@ -553,7 +556,7 @@ def test_a_revoked_token_reads_no_change(interface: str) -> None:
             if interface == "console":
                 assert "within a second" in claim.text
                 await eventually(partial(is_unused, site, token.split("_")[1]), "sessions remain")
-            await witness.reset_item(3)
+            await witness.change_item(3)
             await OF_INSTANCES["drain"].send(site, "command", NAME="orders", ID="a")
             for each in programs:
                 for look, changed in (("value", 3), ("share", 0)):
