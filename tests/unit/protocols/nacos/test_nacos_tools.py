@@ -273,3 +273,21 @@ def test_a_file_passes_a_form_unchanged(content: bytes) -> None:
     assert read_multipart(kind, form + b"\r\n--edge--\r\n") == {"file": content}
     with pytest.raises(InvalidArgumentError):
         read_multipart(kind, form)
+
+
+def test_every_route_accepts_a_multipart_form(tmp_path: Path) -> None:
+    """Content keeps its bytes, and a file in another encoding is refused instead of garbled."""
+
+    def form(**fields: str | bytes) -> dict[str, Any]:
+        return {"files": {name: (None, value) for name, value in fields.items()}}
+
+    async def body(served: Served) -> None:
+        http, text = served.http["nacos"], "url: h?a=1&b=2\r\n名称: 商城\r\n"
+        assert (await http.post(CONFIGS, **form(dataId="a", group="G", content=text))).json()
+        refused = await http.post(CONFIGS, **form(dataId="a", content=text.encode("gbk")))
+        assert (refused.status_code, "must be UTF-8" in refused.text) == (400, True)
+        assert (await http.get(f"{CONFIGS}?dataId=a&group=G")).text == text
+        instance = form(serviceName="s", ip="10.0.0.1", port="80")
+        assert (await http.post("/nacos/v1/ns/instance", **instance)).text == "ok"
+
+    with_nacos(tmp_path, body)

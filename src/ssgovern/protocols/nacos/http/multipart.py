@@ -1,4 +1,4 @@
-"""Parses a multipart form (RFC 7578), in which scripts upload a zip file. Pure."""
+"""Parses a multipart form (RFC 7578), as `curl -F` sends it. Pure."""
 
 from __future__ import annotations
 
@@ -24,5 +24,10 @@ def read_multipart(content_type: str, body: bytes) -> dict[str, object]:
         if (named := _NAME.search(head)) is None:
             raise InvalidArgumentError("a part of the form has no name", field="body")
         name = named[1].decode(errors="replace")
-        found.setdefault(name, content if name == "file" else content.decode(errors="replace"))
+        try:
+            found.setdefault(name, content if name == "file" else content.decode())
+        except UnicodeError:
+            raise InvalidArgumentError(
+                f"the part {name} must be UTF-8: convert it, for example with iconv", field="body"
+            ) from None
     return found

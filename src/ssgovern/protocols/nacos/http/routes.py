@@ -203,10 +203,8 @@ def _fields_of(request: Request) -> Fields:
     """
     if not request.body:
         return Fields(request.query)
-    if (content_type := request.headers.get("content-type", "")).startswith("multipart/"):
-        if "import" in request.query:
-            return Fields(read_multipart(content_type, request.body) | request.query)
-        raise InvalidArgumentError("send the form URL-encoded, not as multipart", field="body")
+    if (content_type := request.headers.get("content-type", "")).lower().startswith("multipart/"):
+        return Fields(read_multipart(content_type, request.body) | request.query)
     return Fields(dict(reversed(parse_pairs(request.body))) | request.query)
 
 
