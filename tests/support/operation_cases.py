@@ -79,6 +79,7 @@ _OF_INSTANCES = [
             sdk("UPDATE", lambda s: s.sdk.update(s.name, s.name, weight=5, any_owner=True)),
             api(f"PATCH {_ONE}", weight=5),
             console(f"{_PAGE}/NAME/weight", weight=5),
+            console(f"{_PAGE}/NAME/metadata", metadata='{"a": "b"}'),
             console(f"{_PAGE}/NAME/disable"),
             console(f"{_PAGE}/disable", id="NAME"),
             nacos(f"PUT /nacos/v1/ns/instance?{_ADDRESS}&weight=5"),

@@ -115,6 +115,13 @@ OF_INSTANCES = {
         (f"{_PAGE}/ID/weight", {"weight": 9900}),
     ),
 }
+OF_METADATA = {
+    "metadata": Row(
+        "update NAME ID --meta env=gray --wait WAIT",
+        (f"PATCH {_ONE}", {"metadata": {"env": "gray"}}),
+        (f"{_PAGE}/ID/metadata", {"metadata": '{"env": "gray"}'}),
+    ),
+}
 
 _ITEM, _EDITOR = "/config/default/NAME.yaml", "/config/default/default/NAME.yaml"
 OF_ITEMS = {
@@ -316,10 +323,10 @@ def test_a_change_outlasts_everything_that_the_instances_program_does(interface:
     async def cells(site: Site, owner: Owner) -> None:
         async def is_in_traffic() -> bool:
             listed = await site.admin.get(owner.name)
-            return any(each.available and each.weight != 9900 for each in listed)
+            return any(e.available and e.weight != 9900 and "env" not in e.metadata for e in listed)
 
         await owner.start()
-        for name, row in rows_at(interface, OF_INSTANCES):
+        for name, row in rows_at(interface, OF_INSTANCES | OF_METADATA):
             await eventually(is_in_traffic, owner)
             async with turn:
                 claim = await row.send(site, interface, NAME=owner.name, ID=owner.id)

@@ -5,7 +5,7 @@ Every action is idempotent and returns a one-sentence result.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from starlette.responses import Response
@@ -17,6 +17,7 @@ from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.subscribers import Delivery
 from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.server.api.http.console.calls import ConsoleCall, key_of, number_of
+from ssgovern.server.api.http.console.metadata_form import change_between
 from ssgovern.server.api.http.console.rendering import part, service_url
 from ssgovern.server.api.http.console.site import Site, action_response
 from ssgovern.server.api.http.endpoints.cluster import decide
@@ -44,9 +45,11 @@ def guard_of(action: str) -> Guard:
     return DRAIN if action == "drain" else UPDATE
 
 
-async def on_instance(site: Site, call: ConsoleCall, id_: str, value: str = "") -> ActionReport:
+async def on_instance(
+    site: Site, call: ConsoleCall, id_: str, form: Mapping[str, str]
+) -> ActionReport:
     """Act on an instance and describe the result."""
-    [report] = await _with_delivery(site, call, [await _act(site, call, id_, value)])
+    [report] = await _with_delivery(site, call, [await _act(site, call, id_, form)])
     return report
 
 
@@ -55,7 +58,7 @@ async def on_instances(site: Site, call: ConsoleCall, ids: Sequence[str]) -> lis
 
     async def act(id_: str) -> ActionReport:
         try:
-            return await _act(site, call, id_)
+            return await _act(site, call, id_, {})
         except (RefusedError, SsGovernError) as failed:
             error = failed.error if isinstance(failed, RefusedError) else failed
             return ActionReport(f"{id_}: {call.renderer.fault(error)}", is_complete=False)
@@ -65,19 +68,22 @@ async def on_instances(site: Site, call: ConsoleCall, ids: Sequence[str]) -> lis
     return await _with_delivery(site, call, [each.result() for each in acting])
 
 
-async def _act(site: Site, call: ConsoleCall, id_: str, value: str = "") -> ActionReport:
+async def _act(site: Site, call: ConsoleCall, id_: str, form: Mapping[str, str]) -> ActionReport:
     cluster_client, say = site.backend.cluster_client, call.renderer.say
     target, action = InstanceRef(key_of(call), id_), call.names["action"]
     actor = actor_of(site.access, call.scope, f"/do{service_url(target.key)}/{part(id_)}/{action}")
     wanted = native_pb2.InstanceChange()
     match action:
         case "weight":
+            value = form.get("weight", "")
             try:
                 wanted.weight = float(value)
             except ValueError:
                 raise InvalidArgumentError(
                     f"weight {value[:50]!r} is not a number", field="weight"
                 ) from None
+        case "metadata":
+            wanted = change_between(call.renderer, form.get("shown", ""), form.get("metadata", ""))
         case "reset":
             wanted.reset = True
         case "enable" | "disable":
@@ -93,6 +99,8 @@ async def _act(site: Site, call: ConsoleCall, id_: str, value: str = "") -> Acti
             raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
     changed = await change(cluster_client, actor, target, wanted)
     text = say(f"did_{action}", id=id_, weight=f"{wanted.weight:g}")
+    if wanted.metadata_set.get("version", changed.instance.version) != changed.instance.version:
+        text += say("metadata_version", version=changed.instance.version or "–")
     return ActionReport(text, position=LogPosition(changed.epoch, changed.revision))
 
 
@@ -119,7 +127,8 @@ def _doubts(call: ConsoleCall, delivery: Delivery) -> str:
     if not (delivery.complete or doubts):
         doubts.append(say("delivery_unknown"))
     if ports := "/".join(delivery.unconfirmed_ports):
-        kind = {"drain": "calling", "disable": "calling"}.get(call.names["action"], "ignoring")
+        kinds = {"drain": "calling", "disable": "calling", "metadata": "refreshing"}
+        kind = kinds.get(call.names["action"], "ignoring")
         doubts.append(say(f"delivery_ports_{kind}", ports=ports))
     return "; ".join(doubts)
 

@@ -40,6 +40,7 @@ from ssgovern.server.api.http.console import (
     client_views,
     event_views,
     grant_form,
+    metadata_form,
     namespaces,
     search,
     service_frame,
@@ -169,6 +170,7 @@ class Console:
         self._add_handlers(self._site)
         search.add(self._site)
         grant_form.add(self._site)
+        metadata_form.add(self._site)
         self._packages = [it.menu for it in extensions() if not it.package.startswith("ssgovern.")]
         for each in extensions():
             if each.pages:
@@ -529,10 +531,10 @@ class Console:
         return Response(status_code=303, headers={"location": self._assets.address("icon.svg")})
 
     async def _on_instance(self, call: ConsoleCall) -> Response:
-        weight = next(iter((await form_of(call)).get("weight", ())), "")
+        form = {name: values[0] for name, values in (await form_of(call)).items()}
         if call.names["action"] == "weight":
-            call.scope[reading.WANTED] = [("weight", "", weight)]
-        did = await actions.on_instance(self._site, call, call.names["instance"], weight)
+            call.scope[reading.WANTED] = [("weight", "", form.get("weight", ""))]
+        did = await actions.on_instance(self._site, call, call.names["instance"], form)
         told = f"{did.text}; {did.warning}" if did.warning else did.text
         return action_response(told, failed=bool(did.warning) or not did.is_complete)
 

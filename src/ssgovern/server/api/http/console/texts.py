@@ -297,6 +297,21 @@ OWN_TEXTS = {
     "weight_in_nacos": Text("Weight in Nacos:", "Nacos 中的权重："),
     "weight_of": Text("Weight of {id}", "{id} 的权重"),
     "metadata": Text("Metadata", "元数据"),
+    "metadata_edit": Text("Edit metadata", "编辑元数据"),
+    "metadata_help": Text(
+        "Your changes stay when the instance registers again, until you reset it. Other keys keep"
+        " following the program.",
+        "实例重新注册后，你的修改依然有效，直到将其重置。其他键仍以程序注册的值为准。",
+    ),
+    "metadata_malformed": Text(
+        'Write one JSON object whose values are texts, such as {{"env": "gray"}}.',
+        '请填写一个值为文本的 JSON 对象，例如 {{"env": "gray"}}。注意使用英文引号和逗号。',
+    ),
+    "metadata_same": Text("You have changed nothing.", "内容没有变化。"),
+    "metadata_version": Text(
+        ". Traffic rules still use the version that it registered with: {version}",
+        "。流量规则仍使用它注册时的版本：{version}",
+    ),
     "since": Text("Registered", "注册时间"),
     "actions": Text("Actions", "操作"),
     "enable": Text("Enable", "上线"),
@@ -374,6 +389,7 @@ OWN_TEXTS = {
     "did_reset": Text(
         "{id} was reset to its own weight and metadata", "{id} 已恢复自身的权重和元数据"
     ),
+    "did_metadata": Text("The metadata of {id} is changed", "{id} 的元数据已修改"),
     "did_weight": Text("{id} has weight {weight}", "{id} 的权重为 {weight}"),
     "did_enable": Text("{id} is back in service", "{id} 已上线"),
     "did_disable": Text("{id} is out of service", "{id} 已下线"),
@@ -392,6 +408,11 @@ OWN_TEXTS = {
         "callers that use the port for {ports} cannot confirm, and may call until their next"
         " refresh: wait that long before you stop an instance",
         "使用 {ports} 端口的调用方无法确认，在下次刷新前仍可能调用：请等待这段时间再停止实例",
+    ),
+    "delivery_ports_refreshing": Text(
+        "callers that use the port for {ports} cannot confirm: they get the change at their next"
+        " refresh",
+        "使用 {ports} 端口的调用方无法确认：它们在下次刷新时得到此变更",
     ),
     "delivery_ports_ignoring": Text(
         "callers that use the port for {ports} cannot confirm: they get the change at their next"
@@ -811,6 +832,9 @@ OWN_TEXTS = {
     "done_instance_deregister": Text("Remove {id} of {service}", "移除 {service} 的 {id}"),
     "done_instance_weight": Text(
         "Set the weight of {id} of {service}", "调整 {service} 的 {id} 的权重"
+    ),
+    "done_instance_metadata": Text(
+        "Change the metadata of {id} of {service}", "修改 {service} 的 {id} 的元数据"
     ),
     "done_instance_enable": Text("Enable {id} of {service}", "上线 {service} 的 {id}"),
     "done_instance_disable": Text("Disable {id} of {service}", "下线 {service} 的 {id}"),
