@@ -72,3 +72,37 @@ def test_a_team_steers_only_its_own_rollouts(tmp_path: Path) -> None:
         run(owner, "rollout hold orders")
         run(owner, "rollout abort orders")
         assert "aborted" in run(owner, "rollout status orders --wait", 1)
+
+
+def test_a_wait_for_an_approval_that_never_comes_fails(tmp_path: Path) -> None:
+    """Regression: a pipeline waited for ever. The proposal stays, and nothing has started."""
+    made = run_forked("access", "init", "-d", str(tmp_path / "data"), "--json")
+    token = json.loads(made.stdout)["token"]
+    options = "--telemetry-start", "always", "--telemetry-free-bytes", "0"
+    node = NodeProcess(tmp_path / "data", *options)
+    admin = {**os.environ, "SS_GOVERN_SERVER": node.address, "SS_GOVERN_TOKEN": token}
+
+    def fails(words: str) -> str:
+        done = run_forked(*words.split(), "--wait", "--approval-time", "1s", env=admin)
+        assert done.returncode == 1, done.stdout + done.stderr
+        return done.stderr
+
+    with ExitStack() as stack:
+        node.start()
+        stack.callback(node.kill, signal.SIGTERM)
+        registry = stack.enter_context(
+            ssgovern.blocking.connect(node.address, token=token, timeout=60)
+        )
+        registry.register("orders", host="127.0.0.1", port=1, version="v1")
+        registry.configuration.publish("cart.json", "1")
+        token_with(admin, "approvers", "default * config-approve")
+        wait_until(
+            lambda: not run_forked("telemetry", "services", env=admin).returncode, node.said, 120
+        )
+        (file := tmp_path / "cart.json").write_text("2")
+        said = fails(f"rollout start orders --config cart.json --file {file}")
+        assert "still waiting for approval" in said
+        assert len(registry.configuration.proposals()) == 1
+        for words in ("rollout start orders --to v2", "rollout status orders"):
+            assert "nobody has approved" in fails(words)
+        assert run_forked("rollout", "abort", "orders", env=admin).returncode == 0

@@ -169,9 +169,15 @@ async def show_list(
         print_table(("STARTED", "SERVICE", "WHAT", "BY", "STATE", "DETAIL"), rows)
 
 
-async def follow(client: RolloutClient, target: Target, rollout: Rollout, script: str) -> int:
-    """Report progress until all callers have left the loser; return the exit code."""
-    rollout = await _until_over(client, rollout, _Scaler(script, to_stderr=target.json))
+async def follow(
+    client: RolloutClient, target: Target, rollout: Rollout, script: str, approved_by_s: float
+) -> int:
+    """Report progress until all callers have left the loser; return the exit code.
+
+    `approved_by_s` is the loop's time until which a proposed rollout is awaited.
+    """
+    scaler = _Scaler(script, to_stderr=target.json)
+    rollout = await _until_over(client, rollout, scaler, approved_by_s)
     if target.json:
         print_json(rollout.model_dump())
     else:
@@ -211,7 +217,9 @@ async def finish_last(client: RolloutClient, target: Target, to: str, script: st
         raise click.ClickException(failure)
 
 
-async def _until_over(client: RolloutClient, rollout: Rollout, scaler: _Scaler) -> Rollout:
+async def _until_over(
+    client: RolloutClient, rollout: Rollout, scaler: _Scaler, approved_by_s: float
+) -> Rollout:
     loop, number = asyncio.get_running_loop(), rollout.number
     shown: list[RolloutEvent] = []
     said, said_s, was_worker = "", 0.0, rollout.is_worker
@@ -230,6 +238,11 @@ async def _until_over(client: RolloutClient, rollout: Rollout, scaler: _Scaler) 
                 if left := wording.time_left(rollout, time.time_ns() // 1_000_000):
                     text += f" ({left})"
                 note(f"{'':17}{text}", "warn" if rollout.awaits_alarm else "dim")
+        if rollout.state == "proposed" and loop.time() >= approved_by_s:
+            raise click.ClickException(
+                f"nobody has approved {wording.title(rollout)} in time. It stays proposed, and"
+                " starts if somebody approves it later; `ss-govern rollout abort` withdraws it"
+            )
         if failure := await scaler.scale(rollout):
             if rollout.is_decided:
                 raise click.ClickException(f"{failure}; {wording.outcome(rollout)}")

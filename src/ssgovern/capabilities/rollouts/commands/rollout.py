@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 P = ParamSpec("P")
 T = TypeVar("T")
 
+_APPROVAL_S = 3600
 _HELP = """\b
 Examples:
   Send 5%, 25%, 50% and then all calls to v2, and wait for the outcome:
@@ -73,6 +74,11 @@ def _time_option(name: str, text: str) -> Callable[[Callable[P, T]], Callable[P,
     return click.option(f"--{name}", field, callback=_seconds, metavar="TIME", help=text)
 
 
+def _approval_option(function: Callable[P, T]) -> Callable[P, T]:
+    text = "With --wait, exit with 1 if a needed approval does not come in time.  [default: 1h]"
+    return _time_option("approval-time", text)(function)
+
+
 def _waiting(function: Callable[P, T]) -> Callable[P, T]:
     function = click.option(
         "--exec",
@@ -94,15 +100,26 @@ def _client(registry: Registry, target: Target, service: str) -> RolloutClient:
     return RolloutClient(registry, target, service)
 
 
+def _deadline_s(approval_s: int | None) -> float:
+    """Return the loop's time at which the wait for an approval ends."""
+    return asyncio.get_running_loop().time() + (_APPROVAL_S if approval_s is None else approval_s)
+
+
 async def _report(
-    client: RolloutClient, target: Target, found: Rollout, *, wait: bool, script: str
+    client: RolloutClient,
+    target: Target,
+    found: Rollout,
+    *,
+    wait: bool,
+    script: str,
+    approval_s: int | None = None,
 ) -> int:
     from ssgovern.capabilities.rollouts import wording
     from ssgovern.capabilities.rollouts.commands import following
 
     if wait or script:
         try:
-            return await following.follow(client, target, found, script)
+            return await following.follow(client, target, found, script, _deadline_s(approval_s))
         except asyncio.CancelledError:
             following.note(
                 f"the rollout continues. To roll it back: ss-govern rollout abort {found.service}"
@@ -197,6 +214,7 @@ async def _report(
 )
 @click.option("-c", "--comment", help="Comment for the history.")
 @_waiting
+@_approval_option
 @client_command
 async def start(
     target: Target,
@@ -206,6 +224,7 @@ async def start(
     blue_green: bool,
     wait: bool,
     script: str,
+    approval_s: int | None,
     **given: Any,
 ) -> int:
     """Start a rollout of a new version, or of a configuration change.
@@ -232,7 +251,7 @@ async def start(
         if wait or script:
             await finish_last(client, target, plan.get("to", ""), script)
         if (item := plan.get("config")) and not await _put_on_trial(
-            registry, target, service, item, file, wait=wait
+            registry, target, service, item, file, _deadline_s(approval_s) if wait else None
         ):
             return await _report_unchanged(client, target, item, file or item)
         found = await client.rollout("start", plan)
@@ -245,7 +264,7 @@ async def start(
             note(line)
         if not (wait or script):
             found = await until_started(client, found)
-        return await _report(client, target, found, wait=wait, script=script)
+        return await _report(client, target, found, wait=wait, script=script, approval_s=approval_s)
 
 
 async def _report_unchanged(client: RolloutClient, target: Target, item: str, file: str) -> int:
@@ -257,9 +276,18 @@ async def _report_unchanged(client: RolloutClient, target: Target, item: str, fi
 
 
 async def _put_on_trial(
-    registry: Registry, target: Target, service: str, item: str, file: str | None, *, wait: bool
+    registry: Registry,
+    target: Target,
+    service: str,
+    item: str,
+    file: str | None,
+    deadline_s: float | None,
 ) -> bool:
-    """Publish the item's content as a trial that no program receives yet, if it is new."""
+    """Publish the item's content as a trial that no program receives yet, if it is new.
+
+    Wait for an approval until `deadline_s`, or not at all if that is None.
+    """
+    from ssgovern.capabilities.configuration.commands.waiting import wait_for_approval
     from ssgovern.capabilities.rollouts.commands.following import note
     from ssgovern.capabilities.rollouts.model import AWAITING_ROLLOUT
 
@@ -282,24 +310,20 @@ async def _put_on_trial(
         note(f"rolling out version {version.version} of {item}, from the file {file or item}")
         return True
     needs = f"somebody else has to approve proposal {version.proposal} of {item}"
-    if not wait:
+    if deadline_s is None:
         raise click.ClickException(visible(f"{needs}; then start the rollout again"))
-    note(needs)
-    while any(
-        e.number == version.proposal and e.name == item for e in await items.proposals(group=group)
-    ):
-        await asyncio.sleep(1.0)
-    trial = await items.trial(item, group=group)
-    if trial is None or trial.proposal != version.proposal:
-        raise click.ClickException(f"proposal {version.proposal} was not approved")
+    await wait_for_approval(items, item, group, version.proposal, deadline_s)
     return True
 
 
 @rollout.command()
 @click.argument("service", default="", metavar="[SERVICE]")
 @_waiting
+@_approval_option
 @client_command
-async def status(target: Target, /, service: str, wait: bool, script: str) -> int:
+async def status(
+    target: Target, /, service: str, wait: bool, script: str, approval_s: int | None
+) -> int:
     """Show a rollout's state, call counts and events. Without SERVICE, list recent rollouts."""
     from ssgovern.capabilities.rollouts.commands import following
 
@@ -313,8 +337,9 @@ async def status(target: Target, /, service: str, wait: bool, script: str) -> in
             found = await client.listed("recent")
             await following.show_list(target, registry, found, "no rollout in the last day")
         elif wait or script:
+            newest = await client.rollout("newest")
             return await _report(
-                client, target, await client.rollout("newest"), wait=True, script=script
+                client, target, newest, wait=True, script=script, approval_s=approval_s
             )
         else:
             following.show(target, await client.rollout("newest"))
