@@ -137,13 +137,14 @@ _BOTH = (*reported_by("sidecar"), *reported_by("grpc"))
     [
         ("gateway", reported_by("grpc"), "unknown grpc-lane"),
         ("gateway", _BOTH, "unknown grpc-lane"),
-        ("gateway", reported_by("sidecar"), "enforced"),
+        ("gateway", reported_by("sidecar"), "unknown proxy-lane"),
+        ("gateway", reported_by("gateway"), "enforced"),
         ("web", reported_by("grpc"), "partly-enforced partly-supported"),
         ("'w*'", _BOTH, "partly-enforced partly-supported"),
         ("web", (*_BOTH, *reported_by("sidecar", serves="web")), "unknown grpc-lane"),
     ],
 )
-def test_a_grpc_caller_is_blamed_only_for_its_own_entrance_and_never_confirms_a_lane(
+def test_a_proxied_caller_is_blamed_only_for_its_own_entrance_and_never_confirms_a_lane(
     at: str, features: tuple[str, ...], expected: str
 ) -> None:
     """Regression: the status blamed `enter`, which was the gateway's job, and hid a lost lane."""

@@ -24,6 +24,7 @@ from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.sdk.rules.enforcers import reports
 from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
+from ssgovern.sdk.rules.enforcers.envoy import ENVOY
 from ssgovern.sdk.rules.enforcers.grpc import GRPC
 from ssgovern.sdk.rules.enforcers.sdk import SDK, features_of
 from ssgovern.sdk.rules.enforcers.starter import (
@@ -354,8 +355,8 @@ def _of_callers(
             yield ProcessStatus(name_of(client), "anonymous-caller")
         else:
             status = _of_follower(client, alone, evidence)
-            is_unseen = _needs_lane(rule) and GRPC in reports.enforcers_of(client.features)
-            yield status._replace(cause="grpc-lane") if is_unseen and not status.cause else status
+            cause = status.cause or (_unseen_lane(client) if _needs_lane(rule) else "")
+            yield status._replace(cause=cause)
     yield from _of_dubbo_groups(rule, evidence)
     if evidence.instances:
         if not (rule.match.rpc and evidence.dubbo_groups and _is_for_dubbo(rule)):
@@ -384,6 +385,14 @@ def _of_starter(
 def _needs_lane(rule: Rule) -> bool:
     """Whether a rule works only if the caller knows the lane of each call."""
     return isinstance(rule, LaneRule) or any(each.lane for each in matches_of(rule))
+
+
+def _unseen_lane(client: Subscriber) -> str:
+    """Return the cause if a caller's own code has to pass the lane on, which no node can see."""
+    kinds = reports.enforcers_of(client.features)
+    if GRPC in kinds:
+        return "grpc-lane"
+    return "proxy-lane" if ENVOY in kinds and not _is_gateway(client) else ""
 
 
 def _is_for_dubbo(rule: Rule) -> bool:

@@ -223,6 +223,20 @@ CAUSES = {
             "在 Go 中，OpenTelemetry 添加得太晚，因此请使用 gRPC 指南中的拦截器",
         ),
     ),
+    "proxy-lane": ShortfallCause(
+        "unknown",
+        Text(
+            "a call through the proxy stays in its lane only if the program copies `baggage` from"
+            " its request, which ss-govern cannot see",
+            "只有程序把请求中的 `baggage` 复制到调用里，经代理的调用才会留在泳道中，"
+            "而 ss-govern 看不到这一点",
+        ),
+        Text(
+            "Send a request in the lane to check it. OpenTelemetry's instrumentation copies the"
+            " header",
+            "请发送一个泳道内的请求来验证。OpenTelemetry 的插桩会复制该请求头",
+        ),
+    ),
     "too-few-instances": ShortfallCause(
         "partly-enforced",
         Text(
