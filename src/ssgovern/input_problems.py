@@ -98,4 +98,9 @@ class InputProblem(Catalog):
         "此节点没有用于密文的密钥：请用 ss-govern config new-key FILE 生成，"
         "并在每个节点上将 config.keys_file 设为该文件",
     )
+    NAME_IS_ID = Text(
+        "{} is the id of another namespace: choose another name",
+        "{} 是另一个命名空间的 ID，请换一个名称",
+    )
+    ID_IS_NAME = Text("{} is the name of the namespace {}", "{} 是命名空间 {} 的名称")
     IN_FIELD = Text("{field}: {}", "{field}：{}")

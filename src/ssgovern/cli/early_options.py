@@ -8,7 +8,14 @@ from ssgovern.cli.unknown_command import unknown_command
 
 _FLAGS = {"--json", "--debug", "--tls"}
 _WITH_VALUE = {"-s", "--server", "-n", "--namespace", "-g", "--group", "--timeout"}
-_WITH_VALUE |= {"--token", "--token-file", "--tls-ca", "--tls-cert", "--tls-key"}
+_WITH_VALUE |= {
+    "--namespace-name",
+    "--token",
+    "--token-file",
+    "--tls-ca",
+    "--tls-cert",
+    "--tls-key",
+}
 
 
 def moved_behind_command(ctx: click.Context, arguments: list[str]) -> list[str]:

@@ -9,8 +9,10 @@ from dataclasses import dataclass, field
 from typing import Concatenate, ParamSpec, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from ssgovern.cli.exits import EXIT_OK
+from ssgovern.cli.namespace_options import in_chosen_namespace
 from ssgovern.cli.output import print_json
 from ssgovern.cli.saved_logins import saved_token, token_variable
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
@@ -126,8 +128,9 @@ def client_command(
         envvar="SS_GOVERN_NAMESPACE",
         default=DEFAULT_NAMESPACE,
         show_default=True,
-        help="Namespace: an isolated environment, such as prod.",
+        help="Id of the namespace: an isolated environment, such as prod.",
     )
+    @click.option("--namespace-name", metavar="NAME", help="The namespace by its name instead.")
     @click.option(
         "-g",
         "--group",
@@ -163,7 +166,16 @@ def client_command(
         target = target_of(options)
         if target.token is None and (warning := ignored_file_warning()):
             click.echo(f"warning: {warning}.", err=True)
-        code = asyncio.run(function(target, *args, **options))  # type: ignore[arg-type]
+        name = options.pop("namespace_name")
+        source = click.get_current_context().get_parameter_source("namespace")
+        if name is not None and source is ParameterSource.COMMANDLINE:
+            raise click.UsageError("pass either --namespace or --namespace-name")
+
+        async def run() -> int | None:
+            chosen = await in_chosen_namespace(target, None if name is None else str(name))
+            return await function(chosen, *args, **options)  # type: ignore[arg-type]
+
+        code = asyncio.run(run())
         return EXIT_OK if code is None else code
 
     return wrapped

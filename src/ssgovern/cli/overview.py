@@ -8,9 +8,9 @@ _HEADINGS = {
     "Start": "server demo status doctor login logout help",
     "Services": "services get watch register run update drain deregister subscribers",
     "Configuration and traffic": "config rules switch rollout gateway consumers proxy transactions",
-    "Observe": "telemetry logs alarms changes events audit sessions clients",
+    "Observe": "telemetry logs alarms changes events audit sessions clients uses",
     "Connect": "migrate kubernetes sites",
-    "Operate": "cluster access tls backup restore fsck wal bench",
+    "Operate": "cluster namespaces access tls backup restore fsck wal bench",
 }
 
 EXAMPLES = """\b

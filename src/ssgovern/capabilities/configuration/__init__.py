@@ -8,6 +8,7 @@ from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.configuration.commands.config
+    import ssgovern.capabilities.configuration.commands.namespaces
     import ssgovern.capabilities.configuration.console
     import ssgovern.capabilities.configuration.http.operations
     import ssgovern.capabilities.configuration.lifecycle
@@ -48,6 +49,10 @@ def _describe() -> Capability[here.service.ConfigService, here.settings.Configur
             "config": (
                 lambda: here.commands.config.config,
                 "Publish, read and follow configuration.",
+            ),
+            "namespaces": (
+                lambda: here.commands.namespaces.namespaces,
+                "List and name namespaces.",
             ),
         },
     )

@@ -2,7 +2,7 @@
 
 Invariants: one request scans a bounded number of items and bytes. The system's namespace is covered
 only by a request that names it, because the caller's rights (`reach`) do not express that it is
-closed.
+closed. The same holds for the group of the items that name namespaces, which have their own page.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ from ssgovern.capabilities.configuration.requests import check_search
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import SHARDS, Reach, ServiceKey, ShardId, check_prefix, shard_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.model.namespaces import NAMESPACES_GROUP
 from ssgovern.model.topics import split_group, topic_of
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.service.placement import ALL_SHARDS, check_holds, mask_from_wire, mask_to_wire
@@ -25,6 +26,7 @@ from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ANY_GROUP = topic_of(CONFIG, ServiceKey("", "", "")).group
+_OF_NAMES = topic_of(CONFIG, ServiceKey("", NAMESPACES_GROUP, "")).group
 
 
 def find_items(
@@ -54,6 +56,7 @@ def find_items(
             is_in_group
             and _has_in_order(key.service.lower(), parts)
             and (namespace or key.namespace != SYSTEM_NAMESPACE)
+            and (request.group or key.group != _OF_NAMES)
             and shards >> (shard := shard_of(*key)) & 1
         ):
             part = _part(registry, shard)
@@ -117,7 +120,8 @@ def count_items(
     counted = scanned = filled_bytes = 0
 
     def is_visible(key: ServiceKey) -> bool:
-        return key.namespace != SYSTEM_NAMESPACE and (reach is None or reach.matches(key))
+        is_own = key.namespace == SYSTEM_NAMESPACE or key.group == _OF_NAMES
+        return not is_own and (reach is None or reach.matches(key))
 
     for shard in (ShardId(each) for each in range(SHARDS) if shards >> each & 1):
         counted |= 1 << shard

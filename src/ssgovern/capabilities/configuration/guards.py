@@ -13,6 +13,8 @@ PUBLISH, DELETE, RELEASE = (
 APPROVE = Guard("config.approve", "config-approve")
 REFUSE = Guard("config.refuse", APPROVE.right, PUBLISH.right)
 PURGE, ROTATE_KEY = Guard("config.purge", "admin"), Guard("config.rotate_key", "admin")
+NAME_NAMESPACE = Guard(PUBLISH.operation, "admin")
+"""Every change of an item that names a namespace also passes this guard."""
 REVEAL = Guard(READ_SECRET, "config-read-secret")
 
 

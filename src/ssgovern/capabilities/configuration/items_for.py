@@ -23,6 +23,7 @@ from starlette.types import Scope
 from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
+from ssgovern.capabilities.configuration.namespace_directory import NamespaceDirectory
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
 from ssgovern.capabilities.configuration.review.warnings import review
 from ssgovern.capabilities.configuration.secrets import Keys
@@ -380,6 +381,7 @@ class ItemsFor:
         with guards.RELEASE.admit(self._actor, key) as permit:
             for name, each in wanted.items():
                 self.check(guards.RELEASE, item := key._replace(service=name))
+                self._check_naming(item)
                 each.version.credential = self._credential
                 await self._maybe_seal(item, each.version, None)
             raw = await self._raw(key.namespace)
@@ -405,6 +407,7 @@ class ItemsFor:
         force: bool,
     ) -> pb.PublishConfigRequest:
         check_size(version.content)
+        self._check_naming(key)
         request = pb.PublishConfigRequest(
             item=key_to_wire(key), version=version, secret=secret, force=force
         )
@@ -416,6 +419,10 @@ class ItemsFor:
                 await self._keep_from_nacos(key._replace(service=guarded), pb.ConfigVersion())
         await self._maybe_seal(key, request.version, was_secret if secret is None else secret)
         return request
+
+    def _check_naming(self, key: ServiceKey) -> None:
+        if key.group == NAMESPACES_GROUP and self.namespaces.is_record(key):
+            guards.NAME_NAMESPACE.check(self._actor, subject=str(key))
 
     async def _keep_from_nacos(self, key: ServiceKey, version: pb.ConfigVersion) -> None:
         """Raise if an item is a secret that did not come from Nacos. If it did, keep its label."""
@@ -444,6 +451,7 @@ class ItemsFor:
         self, permit: Permit, key: ServiceKey, response: pb.PublishConfigResponse
     ) -> pb.PublishConfigResponse:
         permit.changes = [(each.name, each.before, each.after) for each in response.changes]
+        self.namespaces.on_published(key)
         if self._on_written is not None and response.version.version and not response.unchanged:
             self._on_written(key, response.revision)
         return response
@@ -459,6 +467,12 @@ class ItemsFor:
     @property
     def _read_right(self) -> str:
         return self._to_read.right if isinstance(self._to_read, Guard) else self._to_read
+
+    @property
+    def namespaces(self) -> NamespaceDirectory:
+        """The names of all namespaces. Apply the caller's rights before showing them."""
+        directory: NamespaceDirectory = self._backend.services[CONFIG].namespaces
+        return directory
 
     @property
     def _is_from_nacos(self) -> bool:

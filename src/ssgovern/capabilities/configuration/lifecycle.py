@@ -12,6 +12,7 @@ from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.model.namespaces import NamespaceNames
 from ssgovern.server.node.lifecycle import RunContext
 
 _logger = logging.getLogger("ssgovern.config")
@@ -27,9 +28,12 @@ async def run(context: RunContext[ConfigService, ConfigurationSettings]) -> Asyn
     def is_protected(key: ServiceKey) -> bool:
         # Items that hold ss-govern's own state, such as alarms, cannot wait for approval.
         is_own = key.namespace == SYSTEM_NAMESPACE and key.service.startswith("ssg-")
+        is_own = is_own or service.namespaces.is_record(key)
         return not is_own and context.access.is_granted("config-approve", key)
 
     service.is_protected = is_protected
+    service.namespaces.names = NamespaceNames(home=context.config.section("nacos").namespace)
+    service.namespaces.start = context.start
     service.wall_ms = runtime.wall_ms
     service.versions_kept = settings.versions_kept
     service.secrets_unfit_s = settings.secrets_unfit_s

@@ -27,11 +27,13 @@ from ssgovern.capabilities.configuration.validating.validation import validate
 from ssgovern.core.replication.proposals import Proposal
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Outcome, ServiceKey, check_name
+from ssgovern.model.namespaces import NamespaceNames
 from ssgovern.model.topics import SCHEMA, split_group, topic_of
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.server.service.audit import Changed
-from ssgovern.server.service.guards import GUARDED, Permit
+from ssgovern.server.service.guards import GUARDED, SOMEWHERE, Permit
+from ssgovern.server.service.namespace_rights import names_for
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
@@ -63,6 +65,7 @@ def _publish(call: NativeRequest[pb.PublishConfigRequest]) -> None:
         response = published(proposal, outcome)
         response.may_warn = had_trial or may_warn(name, response.version)
         guards.on_published(permit, response)
+        call.service.namespaces.on_published(name)
         permit.changes = partial(call.service.changes_of, name, outcome)
         if call.is_node and not response.unchanged:
             add_changes(response, permit.changes())
@@ -113,6 +116,29 @@ def _validated(
     is_publish: bool = True,
 ) -> None:
     """Build the draft of a request, validate it, and pass it to `then`."""
+    key, version = key_from_wire(request.item), request.version
+    draft = partial(_drafted, call, request, then, is_publish=is_publish)
+    if not call.service.namespaces.is_record(key):
+        draft()
+        return
+    if not call.is_node:
+        guards.NAME_NAMESPACE.check(call.actor, subject=str(key))
+    if request.force or version.deleted or version.restores:
+        draft()
+        return
+    check = partial(
+        call.service.namespaces.check, call.cluster_client, key.service, version.content
+    )
+    call.wait(check, then=lambda _: draft())
+
+
+def _drafted(
+    call: NativeRequest[Any],
+    request: pb.PublishConfigRequest,
+    then: Callable[[NativeRequest[Any], VersionDraft], None],
+    *,
+    is_publish: bool,
+) -> None:
     version = request.version
     if not call.is_node:
         # Accept ciphertext only from nodes. Otherwise a client could submit ciphertext from an old
@@ -127,9 +153,10 @@ def _validated(
     except NotCachedError as error:
         call.wait(
             partial(_fetch_group_schema, call, error.topic),
-            then=lambda _: _validated(call, request, then, is_publish=is_publish),
+            then=lambda _: _drafted(call, request, then, is_publish=is_publish),
         )
         return
+    demanding.check_right_from_nacos(call, draft.location.name, version)
     validation = draft.validation
     if validation is None:
         then(call, draft)
@@ -320,6 +347,26 @@ def _groups(call: NativeRequest[pb.ListConfigGroupsRequest]) -> None:
     call.reply(pb.ListConfigGroupsResponse(groups=found))
 
 
+def _namespaces(call: NativeRequest[pb.ConfigNamespacesRequest]) -> None:
+    found = call.service.namespaces_with_items(call.reach([], ""))
+    call.reply(pb.ConfigNamespacesResponse(namespaces=found))
+
+
+def _namespace_names(call: NativeRequest[pb.NamespaceNamesRequest]) -> None:
+    def reply(names: NamespaceNames) -> None:
+        response = pb.NamespaceNamesResponse(home=names.home)
+        for id_, name, text, is_production in names_for(call.principal, names):
+            response.namespaces.add(id=id_, name=name, description=text, production=is_production)
+        call.reply(response)
+
+    # This raises for a client that has not authenticated.
+    call.allows("read", SOMEWHERE)
+    directory = call.service.namespaces
+    read = directory.read if call.request.fresh else directory.recent
+    if call.try_admit():
+        call.wait(partial(read, call.cluster_client), then=reply)
+
+
 def _item(
     request: pb.PublishConfigRequest | pb.ReadConfigRequest | pb.ReadConfigProposalRequest,
 ) -> model_pb2.ServiceKey:
@@ -392,6 +439,9 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     "find": NativeOperation(pb.FindConfigRequest, _find, "config-read"),
     "count": NativeOperation(pb.CountConfigRequest, _count, "config-read"),
     "groups": NativeOperation(pb.ListConfigGroupsRequest, _groups, "config-read"),
+    "namespaces": NativeOperation(pb.ConfigNamespacesRequest, _namespaces, "config-read"),
+    # Any right in a namespace shows its name, which the handler checks.
+    "namespace_names": NativeOperation(pb.NamespaceNamesRequest, _namespace_names, ""),
     "begin_release": NativeOperation(pb.ConfigBegun, _begin, GUARDED),
     "prepare_release": NativeOperation(pb.PrepareConfigRequest, _prepare, GUARDED),
     "decide_release": NativeOperation(pb.ConfigReleaseDecided, _decide_release, GUARDED),

@@ -25,6 +25,7 @@ from ssgovern.capabilities.configuration.item import (
     without_content,
 )
 from ssgovern.capabilities.configuration.log import Items
+from ssgovern.capabilities.configuration.namespace_directory import NamespaceDirectory
 from ssgovern.capabilities.configuration.releasing.release_steps import ReleaseSteps
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked, copy_kept
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
@@ -101,6 +102,7 @@ class ConfigService:
         self._registry = registry
         self.group_schemas = GroupSchemas(registry)
         self.keys = Keys()
+        self.namespaces = NamespaceDirectory()
         self.secrets_unfit_s = 0
         """How long the ports of an unfit node go on serving secrets."""
         self.releases = ReleaseSteps(registry, self._propose)
@@ -410,6 +412,11 @@ class ConfigService:
         check_name("namespace", namespace)
         directory = self._registry.directories.like(_ANY_GROUP).part(reach)
         return [split_group(group)[1] for group in directory.groups(namespace)]
+
+    def namespaces_with_items(self, reach: Reach | None) -> list[str]:
+        """Return the namespaces that have a visible item on this node."""
+        directory = self._registry.directories.like(_ANY_GROUP).part(reach)
+        return list(directory.namespaces("", ""))
 
     def list_items(
         self, request: pb.ListConfigRequest, reach: Reach | None

@@ -19,7 +19,9 @@ from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, RuleStore, rules_for
 from ssgovern.errors import NotFoundError
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
+from ssgovern.model.namespaces import may_be_mistaken
 from ssgovern.sdk.client.operating.namesakes import has_namesake
+from ssgovern.sdk.configuration.namespaces import holds_anything
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import (
@@ -174,10 +176,21 @@ class _Surroundings:
                 "twin-limit",
                 f"Sentinel also obeys {twins} in the group {DEFAULT_GROUP}. Move those limits here",
             )
+        if document.kind == "alarm" and (empty := await self._empty_namespace(service)):
+            yield "empty-namespace", empty
         alarms = [e for e in document.rules if isinstance(e, AlarmRule) and e.on and e.tell]
         if alarms and self._allows("read", service):
             for each in warnings.of_receivers(alarms, *await self._known_receivers(service)):
                 yield each
+
+    async def _empty_namespace(self, service: str) -> str:
+        """Warn of a namespace that holds nothing, unless the reader may not know that."""
+        namespace = self._registry.namespace
+        if not (may_be_mistaken(namespace) and self._allows("read", service)):
+            return ""
+        if await self._visible_services() or await holds_anything(self._registry, namespace):
+            return ""
+        return f"the namespace {namespace} has no service and no configuration yet: check its id"
 
     async def _twins(self, service: str) -> str:
         """Name the default group's limits for a service that runs only in its own group."""

@@ -16,6 +16,7 @@ from ssgovern.cli.admin.access_init import init, read_password
 from ssgovern.cli.components import CommandComponents
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
+from ssgovern.cli.namespace_options import check_granted
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, duration_text, print_facts, print_json, print_table
 from ssgovern.cli.saved_logins import token_variable
@@ -137,6 +138,7 @@ async def grant_service(
         stored = change_from_wire((await administration.show()).state).roles
         before = next((each for each in stored if each.name == role.name), None)
         click.echo("\n".join(grant_lines(role, before)), err=True)
+        await check_granted(registry, (each.namespace for each in role.grants))
         if not dry_run:
             if not replace and grants_differ(role, before):
                 raise InvalidArgumentError(
@@ -427,6 +429,7 @@ async def set_role(target: Target, name: str, grants: Sequence[str]) -> int:
     """Create or replace a role."""
     parsed = [_grant(text) for text in grants]
     async with connected(target) as registry:
+        await check_granted(registry, (namespace for namespace, _, _ in parsed))
         return print_done(target, await AccessAdministration(registry).set_role(name, parsed))
 
 

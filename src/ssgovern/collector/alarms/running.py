@@ -19,6 +19,7 @@ from ssgovern.collector.membership import CollectorMembership
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.configuration.namespaces import namespace_names
 
 log = logging.getLogger("ssgovern.alarms")
 
@@ -57,8 +58,9 @@ class CollectorAlarms:
         while True:
             try:
                 self._sender.console_url = await cluster.console_url() or self._sender.console_url
+                self._sender.names = await namespace_names(self._membership.registry)
             except SsGovernError as error:
-                log.debug("messages keep the last known address of the console: %s", error)
+                log.debug("messages keep the last known console address and names: %s", error)
             await asyncio.sleep(_CONSOLE_S)
 
     async def test_json(self, receiver: bytes) -> bytes:

@@ -9,11 +9,10 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, valid_key
+from ssgovern.model.namespaces import NAMESPACES_GROUP as NAMESPACES_GROUP
 
 PUBLIC = "public"
 NACOS_GROUP = "DEFAULT_GROUP"
-NAMESPACES_GROUP = "nacos-namespaces"
-"""The group of `public` that has an item for each created namespace."""
 BRIDGE_HEADER = "ssg-bridge"
 """Marks the requests of `migrate bridge`, which are meant for a real Nacos and never for us."""
 

@@ -482,6 +482,43 @@ class ListConfigGroupsResponse(_message.Message):
     next_page_token: str
     def __init__(self, groups: _Optional[_Iterable[str]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
+class NamespaceNamesRequest(_message.Message):
+    __slots__ = ("fresh",)
+    FRESH_FIELD_NUMBER: _ClassVar[int]
+    fresh: bool
+    def __init__(self, fresh: _Optional[bool] = ...) -> None: ...
+
+class NamespaceNamesResponse(_message.Message):
+    __slots__ = ("namespaces", "home")
+    class Namespace(_message.Message):
+        __slots__ = ("id", "name", "description", "production")
+        ID_FIELD_NUMBER: _ClassVar[int]
+        NAME_FIELD_NUMBER: _ClassVar[int]
+        DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
+        PRODUCTION_FIELD_NUMBER: _ClassVar[int]
+        id: str
+        name: str
+        description: str
+        production: bool
+        def __init__(self, id: _Optional[str] = ..., name: _Optional[str] = ..., description: _Optional[str] = ..., production: _Optional[bool] = ...) -> None: ...
+    NAMESPACES_FIELD_NUMBER: _ClassVar[int]
+    HOME_FIELD_NUMBER: _ClassVar[int]
+    namespaces: _containers.RepeatedCompositeFieldContainer[NamespaceNamesResponse.Namespace]
+    home: str
+    def __init__(self, namespaces: _Optional[_Iterable[_Union[NamespaceNamesResponse.Namespace, _Mapping]]] = ..., home: _Optional[str] = ...) -> None: ...
+
+class ConfigNamespacesRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ConfigNamespacesResponse(_message.Message):
+    __slots__ = ("namespaces", "next_page_token")
+    NAMESPACES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    namespaces: _containers.RepeatedScalarFieldContainer[str]
+    next_page_token: str
+    def __init__(self, namespaces: _Optional[_Iterable[str]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+
 class ConfigItem(_message.Message):
     __slots__ = ("item", "version", "trial", "found_line", "found_text", "left_out")
     ITEM_FIELD_NUMBER: _ClassVar[int]

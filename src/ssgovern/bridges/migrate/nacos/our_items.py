@@ -176,6 +176,8 @@ class OurItems:
             request = pb.PublishConfigRequest(
                 item=key_to_wire(key), version=each, if_version=newest, secret=secret
             )
+            # Nacos may have a name that is the id of another namespace, and the move must go on.
+            request.force = records.is_namespace_record(key, self._names)
             answer = pb.PublishConfigResponse
             return await nodes.ask("publish", request, answer, key=key, repeatable=True)
 

@@ -15,7 +15,8 @@ from ssgovern.server.api.foreign.http import json_bytes, parse_json
 
 def is_namespace_record(key: ServiceKey, names: NacosNames) -> bool:
     """Whether one of our items describes a namespace."""
-    return key[:2] == (names.public, NAMESPACES_GROUP)
+    # Nacos has no record of `public` itself, so that one stays here.
+    return key[:2] == (names.public, NAMESPACES_GROUP) and key.service != names.public
 
 
 def namespace_record(namespace: NacosNamespace) -> ItemState:

@@ -14,6 +14,7 @@ from typing import ParamSpec, TypeVar
 import click
 
 from ssgovern.capabilities.configuration.commands.apply import apply
+from ssgovern.capabilities.configuration.commands.environments import compare, promote_keys
 from ssgovern.capabilities.configuration.commands.keys import new_key, rotate_key
 from ssgovern.capabilities.configuration.commands.listing import list_items
 from ssgovern.capabilities.configuration.commands.output import (
@@ -90,11 +91,13 @@ def config() -> None:
 for each_command in (
     apply,
     approve,
+    compare,
     copy,
     export_items,
     import_items,
     list_items,
     new_key,
+    promote_keys,
     proposals,
     purge,
     refuse,

@@ -5,11 +5,11 @@ from __future__ import annotations
 import hashlib
 import shutil
 import tempfile
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import IO
+from typing import IO, ParamSpec, TypeVar
 
 import click
 
@@ -40,6 +40,7 @@ from ssgovern.capabilities.configuration.content.zips import (
 )
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
+from ssgovern.cli.namespace_options import in_chosen_namespace
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.errors import (
@@ -54,6 +55,9 @@ from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.content import type_of
 from ssgovern.sdk.configuration.values import ConfigItem, ConfigVersion
 
+P = ParamSpec("P")
+T = TypeVar("T")
+
 _FAULTS_SHOWN = 20
 _GROUPS_SHOWN = 5
 
@@ -67,6 +71,31 @@ all_groups_option = click.option(
 
 Wanted = dict[str, dict[str, DesiredItem]]
 """Desired items by group and name."""
+
+
+def destination_options(function: Callable[P, T]) -> Callable[P, T]:
+    """Add the options that `destination_of` reads."""
+    for name, metavar, text in (
+        ("--to-group", "GROUP", "[default: the same]"),
+        ("--to-namespace-name", "NAME", "The other namespace by its name."),
+        ("--to-namespace", "NAMESPACE", "[default: the same]"),
+    ):
+        function = click.option(name, metavar=metavar, help=text)(function)
+    return function
+
+
+async def destination_of(
+    target: Target, namespace: str | None, name: str | None, group: str | None
+) -> Target:
+    """Return the other place of a command."""
+    if namespace is not None and name is not None:
+        raise click.UsageError("pass either --to-namespace or --to-namespace-name")
+    other = replace(
+        target, namespace=namespace or target.namespace, group=group or target.group_name
+    )
+    if not namespace and name is None:
+        return other
+    return await in_chosen_namespace(other, name, "to-namespace")
 
 
 async def _groups(target: Target, configuration: Configuration, *, all_groups: bool) -> list[str]:
@@ -124,8 +153,7 @@ Examples:
 @click.argument("names", nargs=-1, metavar="NAME...")
 @click.option("--all", "every", is_flag=True, help="All items of the group.")
 @all_groups_option
-@click.option("--to-namespace", metavar="NAMESPACE", help="[default: the same]")
-@click.option("--to-group", metavar="GROUP", help="[default: the same]")
+@destination_options
 @click.option(
     "--from-backup",
     type=click.Path(path_type=Path, exists=True, dir_okay=False),
@@ -146,6 +174,7 @@ async def copy(
     every: bool,
     all_groups: bool,
     to_namespace: str | None,
+    to_namespace_name: str | None,
     to_group: str | None,
     dry_run: bool,
     comment: str,
@@ -159,9 +188,7 @@ async def copy(
         raise InvalidArgumentError(
             "--all-groups keeps each item's group: pass --to-namespace only", field="to-group"
         )
-    destination = replace(
-        target, namespace=to_namespace or target.namespace, group=to_group or target.group_name
-    )
+    destination = await destination_of(target, to_namespace, to_namespace_name, to_group)
     if from_backup is not None:
         saved = await _in_backup(
             from_backup, keys_file, target, names, to_group, all_groups=all_groups

@@ -8,7 +8,7 @@ from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXT
 from ssgovern.capabilities.configuration.console.texts import TEXTS
 from ssgovern.capability import LazyModule
 from ssgovern.sdk.configuration import limits
-from ssgovern.server.api.http.console.extensions import ConsoleExtension, ServiceTab
+from ssgovern.server.api.http.console.extensions import ConsoleExtension, MenuEntry, ServiceTab
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.configuration.console.pages
@@ -26,6 +26,7 @@ CONSOLE = ConsoleExtension(
     texts=TEXTS | SCRIPT_TEXTS,
     package=__name__,
     menu_group="applications",
+    menu_entries=(MenuEntry("namespaces", "/namespaces", group="platform"),),
     menu_rights=(("config-read", "", ""),),
     template_globals=lambda: here.template_globals.template_globals,
     form_bytes_max=limits.HTTP_CONFIG_BODY_BYTES_MAX,

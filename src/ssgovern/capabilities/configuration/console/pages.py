@@ -18,7 +18,12 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
-from ssgovern.capabilities.configuration.console import listing, overview
+from ssgovern.capabilities.configuration.console import (
+    environments,
+    listing,
+    namespace_pages,
+    overview,
+)
 from ssgovern.capabilities.configuration.console.proposals import waiting_for
 from ssgovern.capabilities.configuration.console.queries import (
     ItemQueries,
@@ -34,6 +39,7 @@ from ssgovern.capabilities.configuration.console.searches import (
 from ssgovern.capabilities.configuration.console.template_globals import audience_text
 from ssgovern.capabilities.configuration.console.transfer import Transfers
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP
 from ssgovern.capabilities.configuration.content.merging import marked_line, merge
 from ssgovern.capabilities.configuration.content.saved_files import read_saved
 from ssgovern.capabilities.configuration.http.items import History, text_of
@@ -114,6 +120,8 @@ def add(site: Site) -> None:
     site.on("POST", f"/review{item}", pages.review)
     site.on("POST", f"/do{item}/{{action}}", pages.act)
     Transfers(site)
+    namespace_pages.add(site)
+    environments.add(site)
 
 
 class ConfigPages:
@@ -219,7 +227,15 @@ class ConfigPages:
     async def form(self, call: ConsoleCall) -> Response:
         """Return the form that edits or creates an item."""
         ns, group, name = (call.query.get(each, "").strip() for each in ("ns", "group", "item"))
-        key = valid_key(ns or DEFAULT_NAMESPACE, group or DEFAULT_GROUP, name)
+        ns = await self._site.namespaces.typed(call, ns) or DEFAULT_NAMESPACE
+        key = valid_key(ns, group or DEFAULT_GROUP, name)
+        if (
+            group == NACOS_GROUP
+            and not (await self._stored(call).unrestricted().latest(key)).present
+        ):
+            # An item that is already in a group of this very name can still be edited.
+            key = key._replace(group=DEFAULT_GROUP)
+        call.query["ns"] = ns
         self._check_edit(call, key)
         present = await self._present(call, key)
         text = text_of(present)

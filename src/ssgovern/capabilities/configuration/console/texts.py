@@ -43,6 +43,64 @@ TEXTS = {
         "The namespace {ns} does not exist yet: publishing creates it.",
         "命名空间 {ns} 尚不存在：发布后将创建它。",
     ),
+    "namespaces_text": Text(
+        "A namespace is an environment. Programs, commands and rights use its id, so renaming it"
+        " breaks nothing.",
+        "一个命名空间就是一个环境。程序、命令和权限使用它的 ID，因此改名不会影响它们。",
+    ),
+    "namespace_add": Text("New namespace", "新建命名空间"),
+    "namespace_edit": Text("Edit the namespace {ns}", "编辑命名空间 {ns}"),
+    "namespace_id_help": Text(
+        "Programs have it in their settings. It cannot be changed.",
+        "程序的配置中填写的是它。创建后不能更改。",
+    ),
+    "namespace_name_help": Text(
+        "Pages and notices show it instead of the id.", "页面和通知中显示名称，而不是 ID。"
+    ),
+    "namespace_production_help": Text(
+        "Its pages and confirmations show a red mark. Rights and approvals stay as they are.",
+        "它的页面和确认提示会带有红色标记。权限和审批规则不变。",
+    ),
+    "namespace_exists": Text("The namespace {id} already exists", "命名空间 {id} 已存在"),
+    "did_namespace": Text("Saved the namespace {name}", "已保存命名空间 {name}"),
+    "done_config_namespace": Text("Name a namespace", "为命名空间命名"),
+    "compare_title": Text("Compare environments", "环境对比"),
+    "compare_text": Text(
+        "Choose a second namespace to see which items and keys it lacks. You can then promote"
+        " single keys to it.",
+        "选择另一个命名空间，查看它缺少哪些配置项和键。之后可以把单个键同步过去。",
+    ),
+    "compare_source": Text("Source", "源命名空间"),
+    "compare_target": Text("Destination", "目标命名空间"),
+    "compare_choose": Text("Choose…", "请选择…"),
+    "compare_all": Text("all", "全部"),
+    "compare_item": Text("Item", "配置项（Data ID）"),
+    "compare_to_item": Text("Its name there", "在目标中的名称"),
+    "compare_same_name": Text("the same", "同名"),
+    "compare_go": Text("Compare", "对比"),
+    "compare_summary": Text(
+        "Items that are incomplete in {ns}: {lacking}. Other differences: {other}. Equal: {same}.",
+        "在 {ns} 中缺失或缺键的配置项 {lacking} 个，有其他差异的 {other} 个，一致的 {same} 个。",
+    ),
+    "compare_more": Text(
+        "{n} more are not shown. `ss-govern config compare` lists all.",
+        "另有 {n} 个未显示。`ss-govern config compare` 会列出全部。",
+    ),
+    "compare_key": Text("Key", "键"),
+    "compare_absent": Text("missing", "缺少"),
+    "compare_missing": Text("The whole item is missing in {ns}", "{ns} 中缺少整个配置项"),
+    "compare_extra": Text("Only {ns} has this item.", "只有 {ns} 中有此配置项。"),
+    "compare_secret_differs": Text("The contents differ.", "内容不同。"),
+    "compare_secret_keys": Text(
+        "The item is secret, so its values are not shown. These keys change: {keys}",
+        "这是机密配置，因此不显示值。将更改以下键：{keys}",
+    ),
+    "compare_promote": Text("Promote the ticked keys to {ns}…", "将勾选的键同步到 {ns}…"),
+    "compare_again": Text(
+        "The items or the ticks have changed since the preview. Preview the keys again",
+        "预览之后配置项或勾选发生了变化，请重新预览",
+    ),
+    "done_config_keys": Text("Promote keys", "同步配置键"),
     "config_meant": Text(" Did you mean {ns}?", "你是指 {ns} 吗？"),
     "config_nacos_public": Text(
         "Nacos clients that ask for public read the namespace default, unless the setting"

@@ -37,7 +37,8 @@ from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundEr
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.sdk.configuration import limits
 from ssgovern.sdk.configuration.documents import version_from_wire
-from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.calls import ConsoleCall, typed_group
+from ssgovern.server.api.http.console.namespace_labels import namespace_label, with_namespace_labels
 from ssgovern.server.api.http.console.namespaces import ALL, has_right_in
 from ssgovern.server.api.http.console.site import Site, html
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -72,6 +73,7 @@ class Transfers:
             "group": query.get("group", "").strip(ALL) or DEFAULT_GROUP,
             "all_groups": query.get("group") == ALL,
             "item": query.get("item", ""),
+            "to": query.get("to", ""),
             "action": query.get("action", ""),
             "text": query.get("text", "")[: limits.CONFIG_SEARCH_CHARS_MAX],
             "namespaces": await self._site.namespaces.listed(call),
@@ -114,7 +116,9 @@ class Transfers:
         form = await batch_form(call)
         versions, on_trial, gone = await read_ticked(call, self._stored(call), form)
         if len(namespaces := sorted({key.namespace for key in versions})) > 1:
-            reason = call.renderer.say("export_one_namespace", names=", ".join(namespaces))
+            reason = call.renderer.say(
+                "export_one_namespace", names=", ".join(map(namespace_label, namespaces))
+            )
             raise InvalidArgumentError(reason, field="ticked")
         choice = ExportChoice()
         chosen = {
@@ -153,6 +157,7 @@ class Transfers:
         namespace, group, environment, folder = (
             form.get(name, "").strip() for name in ("ns", "group", "env", "folder")
         )
+        namespace, group = await self._site.namespaces.typed(call, namespace), typed_group(group)
         for_nacos = not (group or form.get("keep_groups"))
         options = ArchiveOptions(environment=environment, folder=folder, for_nacos=for_nacos)
         try:
@@ -176,7 +181,8 @@ class Transfers:
 
     async def _copied(self, call: ConsoleCall, form: Form) -> Batch:
         say = call.renderer.say
-        to_namespace, to_group = (form.get(name, "").strip() for name in ("ns", "group"))
+        to_namespace = await self._site.namespaces.typed(call, form.get("ns", "").strip())
+        to_group = typed_group(form.get("group", "").strip())
         if "from_ns" in form:
             versions, left_out, place = await self._of_place(call, form, to_group)
         else:
@@ -189,7 +195,7 @@ class Transfers:
         ):
             raise InvalidArgumentError(say("copy_elsewhere"), field="ns")
         copies = _placed(map(_unpacked, versions, versions.values()), to_namespace, to_group)
-        return Batch(copies, say("config_copied", place=place), left_out)
+        return Batch(copies, say("config_copied", place=with_namespace_labels(place)), left_out)
 
     async def _of_place(
         self, call: ConsoleCall, form: Form, to_group: str

@@ -22,11 +22,12 @@ from ssgovern.model import DEFAULT_GROUP
 from ssgovern.sdk.configuration import limits
 from ssgovern.sdk.configuration.content import check_size
 
-_ITEMS, _TAGS = "config_info", "config_tags_relation"
+_ITEMS, _TAGS, _NAMESPACES = "config_info", "config_tags_relation", "tenant_info"
 _COLUMNS = {
     _ITEMS: "id data_id group_id content md5 gmt_create gmt_modified src_user src_ip app_name"
     " tenant_id c_desc c_use effect type c_schema encrypted_data_key",
     _TAGS: "id tag_name tag_type data_id group_id tenant_id nid",
+    _NAMESPACES: "id kp tenant_id tenant_name tenant_desc create_source gmt_create gmt_modified",
     "config_info_beta": "id data_id group_id app_name content beta_ips md5 gmt_create gmt_modified"
     " src_user src_ip tenant_id encrypted_data_key",
     "config_info_gray": "id data_id group_id content md5 src_user src_ip gmt_create gmt_modified"
@@ -47,7 +48,11 @@ class Dump:
         """`tenant` is the id of that namespace; it may be empty if the dump has only one."""
         script, self.form = read_saved(_read(file), encoding)
         rows = list(rows_in(script, {name: each.split() for name, each in _COLUMNS.items()}))
-        self.tenant = _chosen(sorted({_tenant(e) for e in rows if e.table == _ITEMS}), tenant)
+        names = {_tenant(e): e.text("tenant_name") for e in rows if e.table == _NAMESPACES}
+        rows = [each for each in rows if each.table != _NAMESPACES]
+        self.tenant = _chosen(
+            sorted({_tenant(e) for e in rows if e.table == _ITEMS}), names, tenant
+        )
         self.listing = ArchiveListing()
         self._contents: dict[str, bytes] = {}
         tags = defaultdict[tuple[str, str], list[str]](list)
@@ -105,7 +110,7 @@ def _read(file: IO[bytes]) -> bytes:
     return raw
 
 
-def _chosen(tenants: list[str], asked: str) -> str:
+def _chosen(tenants: list[str], names: dict[str, str], asked: str) -> str:
     if not tenants:
         raise InvalidArgumentError(
             f"this is not a zip file, nor a MySQL dump with rows of the table {_ITEMS}",
@@ -113,8 +118,9 @@ def _chosen(tenants: list[str], asked: str) -> str:
         )
     if asked in tenants or (not asked and len(tenants) == 1):
         return asked or tenants[0]
+    listed = ", ".join(f"{e} ({names[e]})" if names.get(e, e) != e else e for e in tenants)
     raise InvalidArgumentError(
-        f"the dump has items of Nacos's namespaces {', '.join(tenants)}: choose one with --tenant",
+        f"the dump has items of Nacos's namespaces {listed}: choose one with --tenant",
         field="tenant",
     )
 

@@ -75,7 +75,8 @@ def spring_documents(name: str, content: bytes) -> list[SpringDocument]:
         entries = parse_documents(_with_real_separators(text), "properties", lambda _fault: None)
         flat = [dict(_expanded(each)) for each in entries if each]
     else:
-        trees = parse_documents(text, "yaml", lambda _fault: None, bare_keys=True)
+        syntax = "json" if name.endswith(".json") else "yaml"
+        trees = parse_documents(text, syntax, lambda _fault: None, bare_keys=True)
         flat = _flattened([each for each in trees if not is_null(each)])
     return [SpringDocument(each, _settings(each)) for each in flat]
 
@@ -84,12 +85,13 @@ def _settings(properties: dict[str, Value]) -> dict[str, list[str]]:
     found: dict[str, list[str]] = {}
     for key, value in properties.items():
         if key.startswith(("spring.config.", "spring.profiles")):
-            entries = filter(None, map(str.strip, _text(value).split(",")))
+            entries = filter(None, map(str.strip, spring_text(value).split(",")))
             found.setdefault(relaxed(re.sub(r"\[\d+\]$", "", key)), []).extend(entries)
     return found
 
 
-def _text(value: Value) -> str:
+def spring_text(value: Value) -> str:
+    """Return a value as the text that Spring would bind."""
     return str(value).lower() if isinstance(value, bool) else str(value)
 
 
@@ -141,7 +143,7 @@ def _leaves(tree: Any, path: str) -> Iterator[tuple[str, Value]]:
     if isinstance(tree, dict):
         for key, each in tree.items():
             part = _scalar(key)
-            part = part if isinstance(part, str) else f"[{_text(part)}]"
+            part = part if isinstance(part, str) else f"[{spring_text(part)}]"
             yield from _leaves(
                 each, path + part if part[:1] == "[" or not path else f"{path}.{part}"
             )

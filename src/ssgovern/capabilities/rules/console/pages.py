@@ -23,6 +23,7 @@ from ssgovern.server.api.http.console.calls import (
     is_granted,
     key_of,
     table_query_of,
+    typed_group,
 )
 from ssgovern.server.api.http.console.rendering import View, add_list, dom_id
 from ssgovern.server.api.http.console.site import Site, html
@@ -108,7 +109,7 @@ def _form_url(key: ServiceKey, kind: str) -> str:
 
 def _key_in_query(call: ConsoleCall, service: str) -> ServiceKey:
     namespace, group = (call.query.get(name, "").strip() for name in ("ns", "group"))
-    return rules_key(namespace or DEFAULT_NAMESPACE, group or DEFAULT_GROUP, service)
+    return rules_key(namespace or DEFAULT_NAMESPACE, typed_group(group) or DEFAULT_GROUP, service)
 
 
 # --- one service ---------------------------------------------------------------------------

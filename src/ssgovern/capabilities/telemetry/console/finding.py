@@ -12,6 +12,7 @@ from ssgovern.capabilities.telemetry.http import ask
 from ssgovern.capabilities.telemetry.queries import TraceQuery
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.server.api.http.console.namespace_labels import namespace_label
 from ssgovern.server.api.http.console.namespaces import has_right_in
 from ssgovern.server.api.http.console.site import SearchHit, SearchSource, Site
 
@@ -38,7 +39,8 @@ async def _unregistered(site: Site, call: ConsoleCall, text: str) -> list[Search
     found = [each for each in await called_services(site, call) if wanted in each[1].casefold()]
     namespaces = {namespace for namespace, _ in found}
     registered = {(name, e.key.service) for name in namespaces for e in summary.of_namespace(name)}
-    return [SearchHit(e[1], service_path(*e), e[0]) for e in found if e not in registered]
+    unregistered = (each for each in found if each not in registered)
+    return [SearchHit(e[1], service_path(*e), namespace_label(e[0])) for e in unregistered]
 
 
 async def _trace(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
@@ -58,7 +60,8 @@ async def _trace(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
             trace = await ask(site.backend, call.who, query)
             if trace.spans or trace.logs:
                 first = min(trace.spans, key=lambda each: each.start_us, default=None)
-                place = f"{first.name} · {namespace}" if first else namespace
+                label = namespace_label(namespace)
+                place = f"{first.name} · {label}" if first else label
                 return [SearchHit(trace_id, url(f"{HOME}/traces/{trace_id}", ns=namespace), place)]
             missing = next((f"{each.id}: {each.reason}" for each in trace.missing), missing)
         if missing:

@@ -46,6 +46,7 @@ from ssgovern.errors import SsGovernError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
+from ssgovern.server.api.http.console.namespace_labels import namespace_label
 from ssgovern.server.api.http.console.site import OverviewPart, ServicePanel, Site
 from ssgovern.server.api.http.console.views import ServiceFlag
 
@@ -191,7 +192,7 @@ async def _changes(visits: Sequence[PageVisit]) -> SystemChanges:
 
 
 def _named(namespace: str, service: str) -> str:
-    return service if namespace == DEFAULT_NAMESPACE else f"{namespace}/{service}"
+    return service if namespace == DEFAULT_NAMESPACE else f"{namespace_label(namespace)}/{service}"
 
 
 async def _namespaces(site: Site, call: ConsoleCall) -> list[str]:

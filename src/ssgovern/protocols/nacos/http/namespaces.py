@@ -2,7 +2,8 @@
 
 A namespace needs no creation here, so creating one only stores its name and description, as an item
 in the namespace that stands for `public`. Invariant: a caller sees only namespaces in which it may
-read something. It may also check the id of one that it may create.
+read something. It may also check the id of one that it may create. Only an admin gives a namespace
+a name other than its id, or changes one that has such a name.
 """
 
 from __future__ import annotations
@@ -51,7 +52,8 @@ async def _visible(call: NacosCall) -> list[str]:
     names = call.parts.names
     centre = await _as_node(call).configuration(names.public)
     created = [each.name for each in await centre.items(group=NAMESPACES_GROUP, timeout=_TIMEOUT_S)]
-    return [each for each in ("", *created) if _may_see(call, each)]
+    # The console can name `public` itself, which Nacos lists only once.
+    return [each for each in ("", *created) if each != names.public and _may_see(call, each)]
 
 
 async def _exists(call: NacosCall, id_: str) -> bool:
@@ -126,7 +128,15 @@ async def _record(call: NacosCall, id_: str) -> tuple[ServiceKey, bool]:
     return key, bool(latest.present)
 
 
+async def _check_naming(call: NacosCall, key: ServiceKey, name: str) -> None:
+    context = call.parts.context
+    names = await _as_node(call).namespaces.read(context.backend.cluster_client)
+    if name != key.service or names.of(key.service).name:
+        SET_NAMESPACE.check(context.actor(call.caller), subject=str(key), right="admin")
+
+
 async def _store(call: NacosCall, key: ServiceKey, name: str) -> Response:
+    await _check_naming(call, key, name)
     content = json_bytes({"name": name, "description": call.fields.text("namespaceDesc")})
     await call.parts.items.store_for(call.caller, SET_NAMESPACE, key, content)
     return call.json(value=True)
@@ -158,5 +168,6 @@ async def delete(call: NacosCall) -> Response:
     """Remove a namespace from the list. As in Nacos, its services and items stay."""
     key, exists = await _record(call, call.fields.required("namespaceId"))
     if exists:
+        await _check_naming(call, key, key.service)
         await call.parts.items.store_for(call.caller, SET_NAMESPACE, key, None)
     return call.json(value=True)

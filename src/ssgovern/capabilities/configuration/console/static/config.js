@@ -75,9 +75,11 @@
   if (!form?.elements.ticked) return;
   form.elements.ticked.value = [...ticked].join(" ");
   form.querySelector("[data-back]").href = list;
+  const names = JSON.parse(byId("ticked-names")?.dataset.namespaces ?? "{}");
   for (const each of [...ticked].sort()) {
     const item = document.createElement("li");
-    item.textContent = each.split("/").map(decodeURIComponent).join(" / ");
+    const [id, ...rest] = each.split("/").map(decodeURIComponent);
+    item.textContent = [names[id] ?? id, ...rest].join(" / ");
     byId("ticked-names")?.append(item);
   }
   document.addEventListener("htmx:afterSwap", () => {

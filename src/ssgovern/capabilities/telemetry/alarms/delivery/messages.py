@@ -23,6 +23,7 @@ from ssgovern.capabilities.telemetry.alarms.wording import (
     title_text,
 )
 from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.model.namespaces import NamespaceNames
 
 REFRESH_MS = 60_000
 """How often Alertmanager is sent the open alarms again."""
@@ -41,6 +42,7 @@ class MessageDraft(NamedTuple):
     entries: Sequence[Sendable]
     now_ms: int
     console_url: str = ""
+    names: NamespaceNames = NamespaceNames()
 
     def link(self, path: str) -> str:
         """Return the URL of a page of the console, or "" if there is none."""
@@ -54,9 +56,12 @@ class MessageDraft(NamedTuple):
 
     def title(self, entry: Sendable) -> str:
         """Return the title of an event or a notice."""
-        if isinstance(entry, QueuedNotice):
-            return Text(*entry.title).of(self.receiver.language)
-        return title_text(entry, self.receiver.language)
+        language, id_ = self.receiver.language, entry.namespace
+        label = self.names.label(id_)
+        if not isinstance(entry, QueuedNotice):
+            return title_text(entry.model_copy(update={"namespace": label}), language)
+        title, colon = Text(*entry.title).of(language), Text(": ", "：").of(language)
+        return title if label == id_ else label + colon + title.removeprefix(id_ + colon)
 
     def details(self, entry: Sendable) -> list[str]:
         """Return the lines of a notice, or the changes before an alarm with their ways back."""
@@ -123,6 +128,8 @@ def _more(draft: MessageDraft, shown: int) -> str:
 def document_of(draft: MessageDraft, entry: Sendable) -> dict[str, Any]:
     """Return an event or a notice as a webhook receives it."""
     fields = entry.model_dump(exclude={"messages", "path"}) | {"url": draft.link_of(entry)}
+    if name := draft.names.of(entry.namespace).name:
+        fields["namespace_name"] = name
     if isinstance(entry, QueuedNotice):
         return fields | {"title": draft.title(entry), "lines": draft.details(entry)}
     changes = [
@@ -164,7 +171,7 @@ def _time(time_ms: int) -> datetime:
 
 def mail_for(draft: MessageDraft) -> bytes:
     """Return the e-mail that delivers a message."""
-    receiver, entries, now_ms, _ = draft
+    receiver, entries, now_ms, *_ = draft
     mail, first = EmailMessage(SMTP), entries[0]
     more = f", {_more(draft, 1)}" if len(entries) > 1 else ""
     # Insert a space into `=?`. The `email` package would decode `=?...?=` in a name as encoded

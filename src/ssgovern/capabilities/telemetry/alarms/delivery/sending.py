@@ -37,6 +37,7 @@ from ssgovern.capabilities.telemetry.alarms.delivery.receivers import (
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, Sendable
 from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.model.hosts import is_loopback
+from ssgovern.model.namespaces import NamespaceNames
 from ssgovern.runtime.file_reader import FileReader
 from ssgovern.sdk.calls.retry_after import retry_after_s
 from ssgovern.sdk.telemetry.collectors import COLLECTORS
@@ -79,6 +80,7 @@ class AlarmSender:
         self._known = ReceiverList({}, [])
         self.console_url = ""
         """Where links lead; empty if no node has a console."""
+        self.names = NamespaceNames()
         self._threads = ThreadPoolExecutor(limits.ALARMS_RECEIVERS_MAX, "alarms")
 
     def close(self) -> None:
@@ -116,7 +118,7 @@ class AlarmSender:
         receiver = self._known.receivers.get(name) or self._known.heartbeats.get(name)
         if receiver is None:
             return SendResult("retry", AlarmSentence.NO_RECEIVER())
-        draft = MessageDraft(receiver, events, self._wall_ms(), self.console_url)
+        draft = MessageDraft(receiver, events, self._wall_ms(), self.console_url, self.names)
         attempt = _post if TYPES[receiver.type].request else _send_mail
         try:
             # Let the socket time out first. A failure to connect is then reported as `retry`,

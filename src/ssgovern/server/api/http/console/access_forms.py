@@ -15,8 +15,11 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.core.controller.access import ADMIN, EMPTY_ACCESS, AccessState, Grant, Role
 from ssgovern.errors import InvalidArgumentError, NotFoundError
+from ssgovern.model.namespaces import may_be_mistaken
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.server.api.http.console.calls import typed_group
+from ssgovern.server.api.http.console.namespace_labels import namespace_label
 from ssgovern.server.api.http.console.presets import PRESETS, role_of
 from ssgovern.server.api.http.console.rendering import Renderer, clock
 from ssgovern.server.service import access_audit as guards
@@ -181,12 +184,33 @@ def _preset_roles(wanted: AccessForm) -> list[Role]:
     return [role_of(preset, each) for each in dict.fromkeys(names) if each and preset in PRESETS]
 
 
+async def with_ids(wanted: AccessForm, id_of: Callable[[str], Awaitable[str]]) -> AccessForm:
+    """Replace the names of namespaces in a form by ids, and Nacos's default group by ours."""
+    form = dict(wanted.form)
+    for field in wanted.form:
+        text = wanted.value(field)
+        if field == "namespaces" or field.startswith("namespace."):
+            # A name may contain spaces, which otherwise separate ids too.
+            typed = [each.strip() for each in re.split("[,，、]", text)]
+            form[field] = [",".join([await id_of(each) for each in typed])]
+        elif field.startswith("service.") and "/" in text:
+            group, _, name = text.partition("/")
+            form[field] = [f"{typed_group(group)}/{name}"]
+    return wanted._replace(form=form)
+
+
+def granted_namespaces(wanted: AccessForm) -> list[str]:
+    """Return the namespaces for which a form gives rights by their ids."""
+    grants = [*_grants(wanted), *(role.grants[0] for role in _preset_roles(wanted))]
+    return sorted(filter(may_be_mistaken, {each.namespace for each in grants}))
+
+
 def check_namespaces(wanted: AccessForm, known: Collection[str], renderer: Renderer) -> None:
     """Reject a preset's unknown namespace that resembles a known one, unless it is confirmed."""
     for role in () if wanted.value("new_namespace") else _preset_roles(wanted):
         name = role.grants[0].namespace
         if name not in known and "*" not in name and (meant := get_close_matches(name, known, 1)):
-            sentence = renderer.say("preset_meant", name=name, meant=meant[0])
+            sentence = renderer.say("preset_meant", name=name, meant=namespace_label(meant[0]))
             raise InvalidArgumentError(sentence, field="namespace")
 
 

@@ -11,6 +11,7 @@ from collections.abc import Iterator
 from urllib.parse import unquote
 
 from ssgovern.server.api.http.console.extensions import extensions
+from ssgovern.server.api.http.console.namespace_labels import with_namespace_labels
 from ssgovern.server.api.http.console.rendering import Renderer
 from ssgovern.server.api.http.console.texts import TEXTS
 from ssgovern.server.api.http.port.routing import Routes
@@ -45,7 +46,7 @@ def describe(renderer: Renderer, entry: native_pb2.AuditEntry) -> str:
         return renderer.say("done_read", target=unquote(entry.target))
     for word, names in _readings(entry):
         if (key := f"done_{word}".replace("-", "_")) in TEXTS:
-            return renderer.say(key, **names)
+            return renderer.say(key, **{k: with_namespace_labels(v) for k, v in names.items()})
     if entry.way == "native":
         return renderer.say("done_ask", what=entry.action.replace("_", " "))
     return f"{entry.action} {entry.target}"

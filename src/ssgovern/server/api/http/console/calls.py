@@ -15,7 +15,7 @@ from starlette.types import Receive, Scope
 from ssgovern import limits
 from ssgovern.bilingual import LANGUAGES, Language
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnavailableError
-from ssgovern.model import ServiceKey, valid_key
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, valid_key
 from ssgovern.server.api.http import request as reading
 from ssgovern.server.api.http.console.query_cache import QueryCache
 from ssgovern.server.api.http.console.rendering import Renderer
@@ -80,6 +80,11 @@ def table_query_of(call: ConsoleCall) -> TableQuery:
 def key_of(call: ConsoleCall) -> ServiceKey:
     names = call.names
     return valid_key(names["namespace"], names["group"], names["service"])
+
+
+def typed_group(text: str) -> str:
+    """Return the group that a user means. Nacos's clients read `DEFAULT_GROUP` from `default`."""
+    return DEFAULT_GROUP if text == "DEFAULT_GROUP" else text
 
 
 def is_hex(text: str) -> bool:

@@ -238,6 +238,8 @@ class Console:
             if self._gate is not None and not raw_path.startswith(_OPEN):
                 call = call._replace(who=self._gate.who(headers))
                 scope[reading.WHO] = call.who
+            if not raw_path.startswith(_OPEN):
+                await self._site.namespaces.show_names(call.who)
             if is_live:
                 await self._stream(call, send)
                 return
@@ -368,6 +370,7 @@ class Console:
         return {
             "page": page,
             "here": menu or page,
+            "page_namespace": call.names.get("namespace") or call.query.get("ns", ""),
             "nav": menu_of(call.who),
             "who": call.renderer.say("open_access")
             if call.who is None
@@ -393,6 +396,7 @@ class Console:
             await self._summary.collect(self._wall_ms())
             # Authenticate on every refresh: the user may have logged out or lost rights.
             who = None if self._gate is None else self._gate.who(call.headers)
+            await self._site.namespaces.show_names(who)
             return await service_frame.view_of(self._site, page, wanted._replace(who=who))
 
         token, asker = call.query.get("token", ""), reading.caller_of(call.scope)
@@ -579,6 +583,8 @@ class Console:
         form = await form_of(call, access_forms.FIELDS_MAX)
         name = names.get("name", "")
         wanted = access_forms.AccessForm(names["kind"], name, names["action"], form, user_of(call))
+        id_of = partial(self._site.namespaces.typed, call, field="namespace")
+        wanted = await access_forms.with_ids(wanted, id_of)
         if wanted.value("preset"):
             known = await self._site.namespaces.listed(call)
             access_forms.check_namespaces(wanted, known, call.renderer)
@@ -591,7 +597,10 @@ class Console:
             self._access_state(),
         )
         call.queries.forget_access()
-        return action_response(done.message, done.secret)
+        told, granted = done.message, access_forms.granted_namespaces(wanted)
+        for each in await self._site.namespaces.empty(call, granted):
+            told = call.renderer.say("namespace_empty", told=told, ns=each)
+        return action_response(told, done.secret, failed=told != done.message)
 
     async def _password_form(self, call: ConsoleCall) -> Response:
         return html(call.renderer.page("password", user=user_of(call)))

@@ -15,6 +15,7 @@ from urllib.parse import urlencode
 
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
+from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.operating.observed import (
     ClusterFact,
     Event,
@@ -22,6 +23,8 @@ from ssgovern.sdk.client.operating.observed import (
     EventKind,
     EventPage,
 )
+from ssgovern.server.api.http.console.authors import shown_author
+from ssgovern.server.api.http.console.namespace_labels import namespace_label
 from ssgovern.server.api.http.console.rendering import Renderer, View, add_list, dom_id, service_url
 
 SHOWN, SHOWN_MAX = 100, 500
@@ -224,7 +227,7 @@ def item_of(
         ),
         time_ms=event.time_ms,
         mark=_MARKS[event.kind],
-        service=service.service if service else "",
+        service=_with_namespace(service) if service else "",
         service_url=service_url(service) if service else "",
         text=_decision(renderer, event, names)
         if event.is_cluster
@@ -233,6 +236,12 @@ def item_of(
         # as well.
         detail=event.reason if shows_reason else changes_of(renderer, changes),
     )
+
+
+def _with_namespace(key: ServiceKey) -> str:
+    """Tell apart the same service of several environments, if people have named them."""
+    label = namespace_label(key.namespace)
+    return key.service if label == key.namespace else f"{label} / {key.service}"
 
 
 def _text_key(event: Event) -> str:

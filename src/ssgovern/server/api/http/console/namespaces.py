@@ -6,17 +6,24 @@ nothing, and is ignored if it names a namespace in which the user has no right.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
 from typing import NamedTuple
 from urllib.parse import quote, unquote
 
 from ssgovern import limits
-from ssgovern.model import DEFAULT_NAMESPACE, Reach, ServiceKey
+from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.model.namespaces import NamespaceNames
+from ssgovern.sdk.configuration.namespaces import holds_anything
 from ssgovern.server.api.http.console.calls import ConsoleCall
+from ssgovern.server.api.http.console.namespace_labels import CURRENT_NAMES, namespace_label
 from ssgovern.server.api.http.console.summary import ClusterSummary
 from ssgovern.server.api.http.request import cookie_in
 from ssgovern.server.service.access import Principal
+from ssgovern.server.service.namespace_rights import has_right_in as has_right_in
+from ssgovern.server.service.namespace_rights import names_for
 
 COOKIE = "ssgovern-namespace"
 ALL = "*"
@@ -43,17 +50,8 @@ class NamespaceChoice(NamedTuple):
         return NamespaceChoice(namespace, self.is_all and not is_choice)
 
 
-def has_right_in(who: Principal | None, namespace: str, *actions: str) -> bool:
-    """Whether a caller has one of these rights, by default any right, somewhere in a namespace."""
-    if who is None or any(not actions or each in actions for each in who.everywhere):
-        return True
-    patterns = (
-        ServiceKey(pattern.namespace, "", "")
-        for action, reach in who.somewhere.items()
-        if not actions or action in actions
-        for pattern in reach.patterns
-    )
-    return Reach(patterns).matches(ServiceKey(namespace, "", ""))
+async def _unnamed() -> NamespaceNames:
+    return NamespaceNames()
 
 
 class Namespaces:
@@ -63,20 +61,49 @@ class Namespaces:
         self._summary = summary
         self.sources: dict[str, NamespaceSource] = {}
         """By menu entry. The picker shows a source's counts on the pages of that entry."""
+        self.names: Callable[[], Awaitable[NamespaceNames]] = _unnamed
+        """Returns the names of all namespaces. It must neither raise nor wait long."""
+
+    async def show_names(self, who: Principal | None) -> None:
+        """Make the names that a user may see those of the present request."""
+        CURRENT_NAMES.set(names_for(who, await self.names()))
+
+    async def typed(self, call: ConsoleCall, text: str, field: str = "ns") -> str:
+        """Return the id for what a user typed into a form: a known id, a name, or a new id."""
+        named = CURRENT_NAMES.get().ids_named(text)
+        if not named or text in await self.listed(call):
+            return text
+        if len(named) > 1:
+            sentence = call.renderer.say("namespace_ambiguous", name=text, ids=", ".join(named))
+            raise InvalidArgumentError(sentence, field=field)
+        return named[0]
+
+    async def empty(self, call: ConsoleCall, namespaces: Iterable[str]) -> list[str]:
+        """Return those namespaces that are known to hold nothing. Only for an admin's eyes."""
+
+        async def holds(namespace: str) -> bool:
+            return await holds_anything(await call.queries.cluster_client.registry(), namespace)
+
+        queries = call.queries.within(limits.CONSOLE_TIMEOUT_MS / 1000.0)
+        return [
+            each
+            for each in namespaces
+            if await queries.fetch(("holds", each), partial(holds, each), fresh_s=0) is False
+        ]
 
     async def listed(self, call: ConsoleCall, menu: str = "") -> dict[str, int]:
-        """Return the namespaces that hold something for the caller, or that its roles name."""
+        """Return the namespaces that hold something for the caller, or are named or granted."""
         who = call.who
         somewhere = {} if who is None else who.somewhere
         names = {each.namespace for reach in somewhere.values() for each in reach.patterns}
         if who is None or "read" in who.everywhere or "read" in somewhere:
             names.update(self._summary.within(somewhere.get("read")).namespaces)
         found = {name: await source(call) for name, source in self.sources.items()}
-        names.update(*found.values())
+        names.update(*found.values(), (each.id for each in CURRENT_NAMES.get()))
         if has_right_in(who, DEFAULT_NAMESPACE):
             names.add(DEFAULT_NAMESPACE)
         counts = found.get(menu, {})
-        ordered = sorted(names - {SYSTEM_NAMESPACE})
+        ordered = sorted(names - {SYSTEM_NAMESPACE}, key=namespace_label)
         return {name: counts.get(name, 0) for name in ordered if ALL not in name}
 
     async def chosen(self, call: ConsoleCall) -> NamespaceChoice:

@@ -37,6 +37,11 @@ from ssgovern.server.api.http.console.assets import Assets
 from ssgovern.server.api.http.console.authors import shown_author
 from ssgovern.server.api.http.console.error_texts import fault
 from ssgovern.server.api.http.console.extensions import extensions
+from ssgovern.server.api.http.console.namespace_labels import (
+    CURRENT_NAMES,
+    namespace_label,
+    with_namespace_labels,
+)
 from ssgovern.server.api.http.console.texts import TEXTS, say
 from ssgovern.transport.worker_queue import WorkerQueue
 
@@ -176,6 +181,9 @@ class Renderer:
             "part": part,
             "shell": shlex.quote,
             "author": shown_author,
+            # Jinja evaluates a filter on a literal while it compiles, so pass these variables.
+            "namespace": namespace_label,
+            "namespaces_in": with_namespace_labels,
         }
         self._environment.globals |= {
             "t": self.say,
@@ -187,6 +195,7 @@ class Renderer:
             "dom_id": dom_id,
             "instance_id": instance_id,
             "home_site": home_site,
+            "about_namespace": lambda id_: CURRENT_NAMES.get().of(id_),
             "weight_max": int(limits.WEIGHT_MAX),
         }
         for each in extensions():
@@ -204,7 +213,10 @@ class Renderer:
         return self._environment.get_template(name)
 
     def say(self, key: str, **values: object) -> str:
-        """Return a text in this language."""
+        """Return a text in this language. The values `ns` and `namespace` are shown by name."""
+        for each in ("ns", "namespace"):
+            if isinstance(id_ := values.get(each), str):
+                values[each] = namespace_label(id_)
         return say(self.language, key, **values)
 
     def field(self, name: str) -> str:
@@ -214,7 +226,8 @@ class Renderer:
 
     def fault(self, error: SsGovernError) -> str:
         """Return an error's message, translated if possible."""
-        return fault(self.language, error)
+        text = fault(self.language, error)
+        return with_namespace_labels(text) if "namespace" in error.fields else text
 
     def page(self, name: str, /, **values: object) -> str:
         """Render a whole page."""

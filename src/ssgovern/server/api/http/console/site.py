@@ -13,6 +13,7 @@ from ssgovern import limits
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.console.calls import ConsoleCall, key_of
+from ssgovern.server.api.http.console.namespace_labels import namespace_label
 from ssgovern.server.api.http.console.namespaces import Namespaces
 from ssgovern.server.api.http.console.rendering import View
 from ssgovern.server.api.http.console.summary import ClusterSummary
@@ -114,7 +115,8 @@ class SearchSource(NamedTuple):
 
 def place_of(key: ServiceKey) -> str:
     """Return the `place` of a search hit, without the default group."""
-    return key.namespace if key.group == DEFAULT_GROUP else f"{key.namespace} / {key.group}"
+    label = namespace_label(key.namespace)
+    return label if key.group == DEFAULT_GROUP else f"{label} / {key.group}"
 
 
 def reasons(found: Sequence[tuple[str, str]]) -> list[str]:

@@ -213,6 +213,16 @@ OWN_TEXTS = {
     ),
     "namespaces": Text("Namespaces", "命名空间"),
     "namespace": Text("Namespace", "命名空间"),
+    "production": Text("Production", "生产环境"),
+    "production_notice": Text("This changes production: {ns}.", "此操作将更改生产环境：{ns}。"),
+    "namespace_ambiguous": Text(
+        "Several namespaces are called {name}. Enter one of their ids: {ids}",
+        "有多个命名空间名为 {name}。请输入其中一个的 ID：{ids}",
+    ),
+    "namespace_empty": Text(
+        "{told}. The namespace {ns} has no service and no configuration yet, so check its id",
+        "{told}。命名空间 {ns} 中还没有任何服务或配置，请检查其 ID",
+    ),
     "group": Text("Group", "分组"),
     "recent_events": Text("Recent events", "最近事件"),
     "see_all": Text("See all", "查看全部"),

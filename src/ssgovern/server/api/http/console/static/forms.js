@@ -56,6 +56,21 @@
     if (value !== undefined) choose(e.target.closest(".field").querySelector("input"), value);
   });
 
+  // An input holds the ids of namespaces, so the `output` beside it shows their names.
+  function showNames() {
+    for (const output of document.querySelectorAll(".field output")) {
+      const input = output.closest(".grant, .field").querySelector("input");
+      const ids = input.value.split(/[,，、]/).map((each) => each.trim());
+      const named = [...(input.list?.options ?? [])].filter((each) => each.label !== each.value);
+      output.value = named
+        .filter((each) => ids.includes(each.value))
+        .map((each) => each.label)
+        .join(", ");
+    }
+  }
+  for (const name of ["input", "htmx:afterSwap"]) document.addEventListener(name, showNames);
+  showNames();
+
   // `data-only="type:email,webhook"` shows a part of a form only while the field `type` has one of these values.
   // An input that has a text stays, because its text would still be sent.
   function showParts() {

@@ -1,0 +1,1 @@
+"""Compares the configuration of two environments by key, and promotes keys between them."""
