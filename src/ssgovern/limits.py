@@ -853,6 +853,12 @@ PORT_CLIENT_KEPT_MS = 900_000
 """How long such a client is listed after a request. It outlasts Consul's longest blocking query."""
 PORT_CLIENT_CHARS_MAX = 100
 """The length of the name, the version and the address that a listed client states."""
+PORT_READ_KEPT_MS = 90_000
+"""How long a client that polls a service or an item is listed as its user after a request."""
+PORT_READS_MAX = 200_000
+"""How many such pairs of a client and a name a node remembers for one protocol."""
+USES_ASKED_MAX = 1_000
+"""How many addresses or names one search for their users may ask about."""
 FOREIGN_PARAMETERS_MAX = 256
 """Pairs in one query or form."""
 FOREIGN_JSON_DEPTH_MAX = 32

@@ -147,9 +147,18 @@ def version_of(instance: Instance) -> str:
     return version
 
 
+DUBBO_PREFIXES = ("providers:", "consumers:")
+"""Dubbo registers a service with such a name for each interface of an application."""
+
+
 def is_of_dubbo(metadata: Mapping[str, str]) -> bool:
     """Whether metadata is that of a Dubbo application's instance."""
     return any(key.startswith("dubbo.") for key in metadata)
+
+
+def application_of(service: str, metadata: Mapping[str, str]) -> str:
+    """Return an instance's application: its service, unless that is one of Dubbo's interfaces."""
+    return metadata.get("application", "") if service.startswith(DUBBO_PREFIXES) else service
 
 
 def count_processes(instances: Sequence[Instance]) -> int:

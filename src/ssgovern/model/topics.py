@@ -61,6 +61,11 @@ def split_group(group: str) -> tuple[str, str]:
     return (capability, plain) if joint else ("", group)
 
 
+def under(prefix: ServiceKey) -> ServiceKey:
+    """Return the key that stands for all names with a prefix. No real name has a star."""
+    return prefix._replace(service=f"{prefix.service}*")
+
+
 def home_of(namespace: str, group: str, name: str) -> tuple[str, str, str]:
     """Return the key that is hashed to find a topic's shard."""
     if is_service(group):

@@ -11,15 +11,22 @@ from typing import Any
 
 import httpx
 import pytest
+from support.foreign import ADMIN, GUARDED, Served
 from support.forked import run_forked
-from support.nacos_clients import connected, nacos_port, run_clients
+from support.nacos_clients import connected, nacos_port, run_clients, with_nacos
 from support.processes import NodeProcess, free_port
 
 import ssgovern
 import ssgovern.blocking
 from ssgovern import Instance
+from ssgovern.capabilities.telemetry.changes.bodies import ChangesQuery
+from ssgovern.capabilities.telemetry.changes.listing import ChangeRights, list_changes
 from ssgovern.limits import EVENTS_PAGE_MAX
+from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.wire.codec import key_to_wire
+from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb import native_pb2
 
 pytestmark = pytest.mark.slow
 
@@ -147,6 +154,57 @@ def test_a_reconnection_is_no_deployment(tmp_path: Path, others: int) -> None:
         run_clients(reconnect())
     finally:
         node.kill()
+
+
+def test_stops_crashes_returns_and_authors_are_told_apart(tmp_path: Path) -> None:
+    """Only a changed instance is deployed again, and no client can name another author."""
+
+    async def body(served: Served) -> None:
+        access, port = AccessAdministration(served.registry), served.ports["nacos"]
+        await access.set_user("ann", create=True, password="long enough", roles=["operator"])
+
+        async def listed() -> list[tuple[str, str]]:
+            node = served.node
+            found = await list_changes(
+                node.server.services["telemetry"],
+                node.cluster_client,
+                ChangesQuery(service="pay"),
+                ChangeRights(),
+            )
+            return [(each.kind, each.author) for each in reversed(found.changes)]
+
+        async with connected(port, token=ADMIN.text) as cut_off:
+            await cut_off.register("pay", 1)
+        while await served.registry.get("pay"):
+            await asyncio.sleep(0.05)
+        async with connected(port, token=ADMIN.text) as back:
+            await back.register("pay", 1)
+            # The list dates a deployment by its running instances.
+            story = [("deployment", ""), ("crash", ""), ("return", "")]
+            assert await listed() == story
+            off = "/nacos/v1/ns/instance?serviceName=pay&ip=127.0.0.2&port=1&enabled=false"
+            await served.http["nacos"].put(off, auth=("ann", "long enough"))
+            forged = native_pb2.UpdateRequest(
+                service=key_to_wire(ServiceKey("default", "default", "pay")),
+                instance_id="127.0.0.2:1",
+                any_owner=True,
+                change=native_pb2.InstanceChange(out_of_service=False),
+                audited=True,
+                author="ann",
+            )
+            deadline = asyncio.get_running_loop().time() + 60
+            await served.registry._session.call(
+                MessageType.UPDATE, forged, native_pb2.UpdateResponse, deadline, repeatable=True
+            )
+            await back.register("pay", 1, enabled=False)
+            story += [("operator", "ann"), ("operator", f"token {ADMIN.id}"), ("operator", "")]
+            assert sorted(await listed()) == sorted(story)
+            await back.deregister("pay", 1)
+            await back.register("pay", 1)
+            assert sorted(await listed()) == sorted([*story, ("stop", "")])
+            assert ("deployment", "") in (await listed())[-2:]
+
+    with_nacos(tmp_path, body, GUARDED)
 
 
 def test_a_shared_item_concerns_its_readers_and_its_namesake(changing: Changing) -> None:

@@ -1,4 +1,4 @@
-"""Lists the clients of the other protocols' ports, and what is left to tighten for each."""
+"""Lists clients: what each one uses, and what is left to tighten on the other protocols' ports."""
 
 from __future__ import annotations
 
@@ -27,6 +27,10 @@ def _describe() -> Capability[here.service.ClientsService, None]:
             "clients": (
                 lambda: here.command.clients,
                 "List other protocols' clients, with their logins and TLS.",
+            ),
+            "uses": (
+                lambda: here.command.uses,
+                "Show what an address or an application registers and follows.",
             ),
         },
     )

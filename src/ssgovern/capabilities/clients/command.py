@@ -1,10 +1,11 @@
-"""`ss-govern clients`."""
+"""`ss-govern clients` and `ss-govern uses`."""
 
 from __future__ import annotations
 
 import click
 
 from ssgovern.capabilities.clients.console.texts import TEXTS
+from ssgovern.capabilities.clients.finding import ProgramUses, UseSearch
 from ssgovern.capabilities.clients.listing import ClientGroup, list_clients
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
@@ -21,6 +22,14 @@ An HTTP client stays listed for 15 minutes after its last request. With accept_p
 without TLS stays for five hours. Clients state their own names, versions and addresses. The exit
 code is 1 if the list may be incomplete.
 """
+_USES_HELP = """\b
+Examples:
+  ss-govern uses 10.0.3.17                what the programs at an address use
+  ss-govern uses orders --json            what an application uses, at each of its addresses
+It searches all namespaces, and shows only what you may read. A client that polls stays listed for
+90 seconds. The exit code is 1 if the list may be incomplete.
+"""
+_USES = ("registers", "subscribes", "listens")
 _COLUMNS = ("PROTOCOL", "APPLICATION", "VERSION", "ADDRESS", "USER", "TLS", "SEEN", "TO TIGHTEN")
 
 
@@ -75,3 +84,49 @@ def _row(group: ClientGroup) -> tuple[str | Cell, ...]:
         f"{duration_text(group.idle_ms)} ago" if group.idle_ms else "connected",
         Cell(todo, "warn") if todo else "-",
     )
+
+
+@click.command(epilog=_USES_HELP)
+@click.argument("text", metavar="ADDRESS_OR_APPLICATION")
+@client_command
+async def uses(target: Target, text: str) -> int:
+    """Show what an address or an application registers, subscribes to and listens to."""
+    cluster = ClusterClient(lambda: connected(target))
+    try:
+        found = await UseSearch(await cluster.session(), target.timeout_s).by_text(text)
+    finally:
+        await cluster.close()
+    gaps = [TEXTS["clients_failed"].of("en").format(node=each) for each in found.failed]
+    if found.more:
+        gaps.append(TEXTS["uses_more"].of("en"))
+    rows = [row for each in found.programs for row in _use_rows(each)]
+    if target.json:
+        print_json({"uses": rows, "gaps": gaps})
+    elif rows:
+        names = "application", "address", "use", "namespace", "group", "name"
+        cells = (
+            [*(visible(str(row[e])) or "-" for e in names), "by address" if row["guessed"] else ""]
+            for row in rows
+        )
+        print_table((*map(str.upper, names), "GUESSED"), cells)
+    else:
+        click.echo(TEXTS["uses_none"].of("en"), err=True)
+    for gap in gaps:
+        click.echo(gap, err=True)
+    return EXIT_FAILED if gaps else EXIT_OK
+
+
+def _use_rows(program: ProgramUses) -> list[dict[str, object]]:
+    return [
+        {
+            "application": program.application,
+            "address": program.address,
+            "use": use,
+            "namespace": key.namespace,
+            "group": key.group,
+            "name": key.service,
+            "guessed": use != "registers" and key in program.guessed,
+        }
+        for use in _USES
+        for key in sorted(getattr(program, use))
+    ]

@@ -1,6 +1,6 @@
 """Answers for the clients of this node's ports.
 
-Only an administrator may ask, because the answer names the users with weak passwords.
+Only an administrator may list them, because the answer names the users with weak passwords.
 """
 
 from __future__ import annotations
@@ -10,12 +10,20 @@ from contextlib import asynccontextmanager
 from typing import TYPE_CHECKING, Any
 
 from ssgovern import limits
+from ssgovern.capabilities.clients import uses
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
-from ssgovern.wire.pb.clients_pb2 import PortClient, PortClientsRequest, PortClientsResponse
+from ssgovern.wire.pb.clients_pb2 import (
+    NamesRequest,
+    PortClient,
+    PortClientsRequest,
+    PortClientsResponse,
+    UsesRequest,
+)
 
 if TYPE_CHECKING:
     from ssgovern.server.api.foreign.context import ProtocolContext
     from ssgovern.server.node.lifecycle import RunContext
+    from ssgovern.server.service.registry import RegistryService
 
 _PAGE_BYTES = limits.FRAME_BODY_BYTES_MAX // 2
 
@@ -23,7 +31,8 @@ _PAGE_BYTES = limits.FRAME_BODY_BYTES_MAX // 2
 class ClientsService:
     """The ports of one node."""
 
-    def __init__(self, _registry: object) -> None:
+    def __init__(self, registry: RegistryService) -> None:
+        self.registry = registry
         self.ports: Mapping[str, ProtocolContext] = {}
 
     def page(self, after: bytes) -> PortClientsResponse:
@@ -71,6 +80,19 @@ def _list(call: NativeRequest[PortClientsRequest]) -> None:
         call.reply(service.page(call.request.after))
 
 
+def _uses(call: NativeRequest[UsesRequest]) -> None:
+    if call.try_admit():
+        call.reply(uses.uses(call, call.service.registry, call.service.ports))
+
+
+def _names(call: NativeRequest[NamesRequest]) -> None:
+    if call.try_admit():
+        call.reply(uses.names(call, call.service.ports))
+
+
 OPERATIONS: dict[str, NativeOperation[Any]] = {
-    "list": NativeOperation(PortClientsRequest, _list, "admin")
+    "list": NativeOperation(PortClientsRequest, _list, "admin"),
+    # Either `read` or `config-read` shows something, and each name is checked.
+    "uses": NativeOperation(UsesRequest, _uses, ""),
+    "names": NativeOperation(NamesRequest, _names, ""),
 }

@@ -34,6 +34,7 @@ from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.copies import FROM_NACOS_LABEL
 from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.client.operating.applications import applications_of
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
@@ -232,6 +233,12 @@ class ItemsFor:
         if found.version.secret:
             found.version.CopyFrom(without_content(found.version))
         return found
+
+    async def listeners(self, key: ServiceKey, timeout_s: float) -> ServiceSubscribers:
+        """Return the applications that follow an item, through any protocol."""
+        self.check_read(key)
+        registry = await self._cluster.registry(key.namespace)
+        return await applications_of(registry, topic_of(CONFIG, key), timeout_s)
 
     async def released(self, key: ServiceKey) -> ConfigRelease:
         """Return a release. Raises NotFoundError."""

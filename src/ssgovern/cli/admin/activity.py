@@ -277,6 +277,7 @@ def _event_document(event: Event) -> dict[str, object]:
             "shard": event.shard,
             "epoch": event.position.epoch,
             "session_id": event.session_id,
+            "author": event.author,
             "changes": [
                 {"name": each.name, "before": each.before, "after": each.after}
                 for each in event.changes

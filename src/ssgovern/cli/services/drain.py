@@ -14,6 +14,7 @@ from ssgovern.cli.output import Cell, counted, duration_text, print_json, print_
 from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
 from ssgovern.cli.services.other_ports import print_other_ports
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
+from ssgovern.sdk.client.operating.applications import applications_of
 from ssgovern.sdk.client.operating.subscribers import (
     Delivery,
     Release,
@@ -32,7 +33,8 @@ Examples:
   ss-govern subscribers orders
   ss-govern subscribers orders --json | jq '.subscribers[] | select(.behind_s > 5)'
 Subscribers report what they have applied with their heartbeats, so a row may be a second old. A
-dash means that the client's SDK is too old to report it.
+dash means that the client does not report it, as those of other protocols do not. A question mark
+follows a name that is guessed from the client's address.
 """
 
 _DRAIN_HELP = """\b
@@ -56,7 +58,7 @@ async def subscribers(target: Target, service: str) -> int:
     """Show the subscribers of SERVICE, and the revision each has applied."""
     async with connected(target) as registry:
         target = await for_reading(target, registry, service)
-        found = await registry.subscribers(service, group=target.group_name)
+        found = await applications_of(registry, registry._key(service, target.group_name))
     return show_subscribers(target, "service", service, found)
 
 
@@ -108,8 +110,8 @@ def _row(each: Subscriber) -> tuple[str | Cell, ...]:
     if each.behind_s:
         behind = Cell(duration_text(int(each.behind_s * 1000)), "bad" if each.behind_s > 2 else "")
     return (
-        Cell(visible(each.client_name), "strong"),
-        each.address,
+        Cell(visible(each.client_name + ("?" if each.is_name_guessed else "")), "strong"),
+        visible(each.address),
         str(each.node_id),
         each.session_id[:8],
         revision,
@@ -123,6 +125,7 @@ def _document(each: Subscriber) -> dict[str, object]:
     return {
         "session": each.session_id,
         "client": each.client_name,
+        "is_name_guessed": each.is_name_guessed,
         "address": each.address,
         "node": each.node_id,
         "says": each.says,

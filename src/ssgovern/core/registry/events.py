@@ -51,7 +51,7 @@ _Noted = tuple[int, LogPosition, StoredInstance | None, StoredInstance | None, b
 class RecentEvents:
     """The newest events of one node, over all its shards."""
 
-    __slots__ = ("_bytes", "_bytes_max", "_entries_max", "_events", "last")
+    __slots__ = ("_authors", "_bytes", "_bytes_max", "_entries_max", "_events", "last")
 
     def __init__(
         self,
@@ -61,6 +61,8 @@ class RecentEvents:
         # Events are stored as plain tuples and converted when read, which halves the cost of
         # recording one.
         self._events: deque[_Noted] = deque()
+        self._authors: dict[int, str] = {}
+        """By event number. Few events have an author."""
         self._bytes = 0
         self._entries_max = entries_max
         self._bytes_max = bytes_max
@@ -113,6 +115,17 @@ class RecentEvents:
             if after is not None:
                 size_bytes -= len(after.encoded)
         self._bytes = size_bytes
+
+    def sign(self, position: LogPosition, author: str) -> None:
+        """Name the author of the newest event, if the entry at `position` has caused one."""
+        if author and self._events and self._events[-1][1] == position:
+            self._authors[self.last] = author
+            while (oldest := next(iter(self._authors))) < self.first:
+                del self._authors[oldest]
+
+    def author_of(self, number: int) -> str:
+        """Return the operator who caused an event; empty if there is none."""
+        return self._authors.get(number, "")
 
     def after(self, number: int) -> Iterator[tuple[int, InstanceEvent]]:
         """Yield (number, event) for the events after `number`, oldest first."""

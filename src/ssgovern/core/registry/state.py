@@ -302,8 +302,10 @@ class ShardState(Topics[Service]):
         self._remove(entry, revision, time_ms)
         if self.events is not None:
             # Only the node's removal of an instance that stayed unhealthy has no session.
-            cause = DEREGISTERED if change.session_id else log_pb2.SESSION_END_EXPIRED
+            is_lost = change.is_lost or not change.session_id
+            cause = log_pb2.SESSION_END_EXPIRED if is_lost else DEREGISTERED
             self.events.note(time_ms, self.position, entry, None, change.session_id, cause)
+            self.events.sign(self.position, change.author)
         sessions = tuple(each.session_id for each in owners if each.session_id)
         if not change.any_owner:
             return Outcome(removed=True, owners=sessions, before=entry.encoded)
@@ -412,6 +414,7 @@ class ShardState(Topics[Service]):
         shown = self._recompute(service, entry, owners, revision, time_ms, always=always)
         if self.events is not None and shown.encoded is not entry.encoded:
             self.events.note(time_ms, self.position, entry, shown, change.session_id, UPDATED)
+            self.events.sign(self.position, change.author)
         if mine is not None and shown.session_id != mine.session_id:
             # This instance has several owners, and subscribers see another owner's registration.
             # Return the requester's own registration instead.

@@ -22,6 +22,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnavailableError,
 )
+from ssgovern.model import topics
 from ssgovern.protocols.consul.calls import (
     FALSE,
     TRUE,
@@ -41,6 +42,7 @@ from ssgovern.protocols.consul.store import KeyStore, StoredKey, UnknownSessionE
 from ssgovern.protocols.consul.transactions import WRITES, TransactionPlan, read_operations
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import JSON, Response, json_bytes
+from ssgovern.server.api.foreign.topic_cache import ItemCopy
 from ssgovern.server.service.guards import SOMEWHERE, Guard
 
 
@@ -106,7 +108,9 @@ class KeyRoutes:
             check = partial(self._access.check_somewhere, call.caller.principal, READ, under)
         query = BlockingQuery(call, check, self._context.backend.runtime.rng.random())
         if wanted.is_prefix:
+            call.request.topics = (ItemCopy.topic(topics.under(under)),)
             return await self._get_prefix(call, wanted, query)
+        call.request.topics = (ItemCopy.topic(self._store.item_of(wanted.key)),)
         return await self._get_one(call, wanted, query)
 
     async def _get_one(self, call: ConsulCall, wanted: _KeyQuery, query: BlockingQuery) -> Response:

@@ -98,6 +98,7 @@ class ServiceReads:
             )
 
         followed = await context.service_cache.follow(key)
+        call.request.topics = (key,)
         if self._awaits_directory or followed.copy_of(key).is_empty:
             # An outage of other shards must not fail a query that the service's own shard answers.
             self._awaits_directory = False

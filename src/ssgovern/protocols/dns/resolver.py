@@ -117,6 +117,8 @@ class Resolver:
             return self._negative(query, name.domain, name.is_also_parent, over_tcp=over_tcp)
         for key in keys:
             self._context.service_cache.note_reader(group.followed, key.service)
+        if address != "?":
+            self._context.clients.note_read(("", address, ""), keys)
         records = self._records(group, service, selector, query.type, name.domain)
         answers, additional = ([], ()) if records is None else records.rotated(self._draw())
         if not answers:

@@ -24,6 +24,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
 from ssgovern.model.restores import is_unclaimed
+from ssgovern.model.topics import under
 from ssgovern.protocols.eureka import document
 from ssgovern.protocols.eureka.applications import (
     Format,
@@ -127,7 +128,14 @@ class EurekaRoutes:
         )
         if handle in (self._register, self._renew):
             request.application = request.path["app"].lower()
-        return await handle(_Call(request, caller, request.path.get("namespace", self._namespace)))
+        request.stated_address = request.headers.get("discoveryidentity-id", "")
+        call = _Call(request, caller, request.path.get("namespace", self._namespace))
+        response = await handle(call)
+        if handle in (self._full, self._delta):
+            request.topics = (under(call.key("")),)
+        elif handle == self._application:
+            request.topics = (call.key(request.path["app"].lower()),)
+        return response
 
     def _rejection(self, request: Request, status: int, error: SsGovernError | None) -> Response:
         if status == HTTPStatus.BAD_REQUEST and error is not None:

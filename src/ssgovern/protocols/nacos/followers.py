@@ -7,22 +7,25 @@ MD5. All state is local and in memory.
 from __future__ import annotations
 
 import asyncio
-import hashlib
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import NamedTuple
 
+from ssgovern import limits as node_limits
 from ssgovern.capabilities.configuration.cached_items import CachedItem
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey
-from ssgovern.model.session import SESSION_ID_BYTES
 from ssgovern.protocols.nacos import limits
+from ssgovern.protocols.nacos.names import application_of
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.configuration.values import ConfigVersion
+from ssgovern.server.api.foreign.port_clients import client_id
 from ssgovern.server.api.foreign.topic_cache import ChangeClock
 from ssgovern.wire.pb import applied_pb2
 
 _NAMED, _UNNAMED, _NO_APP = " (Nacos)", "Nacos client", "unknown"
+DUBBO_OWN_GROUP = "DUBBO_SERVICEDISCOVERY_MIGRATION"
+"""Each Dubbo 3 application listens to `APPLICATION.migration` in this group."""
 _APP_CHARS_MAX = 100
 _BEHIND_MS_MAX = (1 << 32) - 1
 
@@ -37,6 +40,16 @@ class ListeningClient(NamedTuple):
     is_connected: bool
     """False for a client of the HTTP port, whose end the node does not see."""
 
+    @property
+    def application(self) -> str:
+        """Empty if it is not known."""
+        return "" if self.name == _UNNAMED else self.name.removesuffix(_NAMED)
+
+    @property
+    def stated_address(self) -> str:
+        """The address that the client states, or else its own."""
+        return self.identity.key[: node_limits.PORT_CLIENT_CHARS_MAX]
+
     def named(self, app: str | None) -> ListeningClient:
         """Return the client with the name of an application, unless it has a name already."""
         app = "".join(filter(str.isprintable, (app or "")[:_APP_CHARS_MAX]))
@@ -49,9 +62,8 @@ def listening_client(
     connection_id: str, address: str, app: str, identity: AudienceIdentity
 ) -> ListeningClient:
     """Name a client. Long polls have no `connection_id`, so their address and app identify them."""
-    digest = hashlib.sha256(f"{connection_id} {address} {app}".encode(errors="replace")).digest()
-    client_id = digest[:SESSION_ID_BYTES]
-    return ListeningClient(client_id, _UNNAMED, address, identity, bool(connection_id)).named(app)
+    id_ = client_id(connection_id, address, application_of(app))
+    return ListeningClient(id_, _UNNAMED, address, identity, bool(connection_id)).named(app)
 
 
 def app_in(client_name: str) -> str | None:
@@ -96,7 +108,9 @@ class NacosFollowers:
         follower.listens += 1
         if client.name == _UNNAMED:
             items = self._of_unnamed.setdefault(client.id, {})
-            if len(items) < limits.NACOS_NAMING_ITEMS_MAX:
+            if item.key.group == DUBBO_OWN_GROUP:
+                self._of_unnamed[client.id] = {item.key: None}
+            elif len(items) < limits.NACOS_NAMING_ITEMS_MAX:
                 items[item.key] = None
 
     def remove(self, client: ListeningClient, key: ServiceKey) -> None:
@@ -129,6 +143,11 @@ class NacosFollowers:
             follower.position = item.topic.copy_of(key).position
             follower.current_at = item.topic.changed_at
 
+    def named(self, client: ListeningClient) -> ListeningClient:
+        """Return a client with the application that its items show, if it has no name."""
+        items = None if client.application else self._of_unnamed.get(client.id)
+        return client.named(self._app_of(client, items)) if items else client
+
     def rows(self, key: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
         """Yield the followers of an item."""
         self._expire()
@@ -136,12 +155,12 @@ class NacosFollowers:
             changed_at, behind_ms = each.item.topic.changed_at, 0
             if each.current_at != changed_at:
                 behind_ms = min(max(1, self._clock.now() - changed_at), _BEHIND_MS_MAX)
-            if items := self._of_unnamed.get(each.client.id):
-                each.client = each.client.named(self._app_of(each.client, items))
+            each.client = self.named(each.client)
             yield applied_pb2.ServiceSubscriber(
                 session_id=each.client.id,
                 client_name=each.client.name,
                 address=each.client.address,
+                stated_address=each.client.stated_address,
                 says=True,
                 epoch=each.position.epoch,
                 revision=each.position.revision,

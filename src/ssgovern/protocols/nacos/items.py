@@ -24,7 +24,7 @@ from ssgovern.errors import (
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, shard_of
 from ssgovern.model.names import place_options
 from ssgovern.protocols.nacos.fields import Fields
-from ssgovern.protocols.nacos.followers import ListeningClient, NacosFollowers
+from ssgovern.protocols.nacos.followers import DUBBO_OWN_GROUP, ListeningClient, NacosFollowers
 from ssgovern.protocols.nacos.names import NacosNames, SpelledKey
 from ssgovern.protocols.nacos.refusals import RefusedReaders
 from ssgovern.sdk.configuration.audience import AudienceIdentity
@@ -135,11 +135,13 @@ class NacosItems:
     def _app_of(self, client: ListeningClient, items: Iterable[ServiceKey]) -> str:
         """Infer a client's application from the items that it listens to.
 
-        Sentinel's items name it. Spring's, such as `orders-dev.yml`, begin with its name, which
-        counts only if that service has an instance on the client's machine.
+        Sentinel's and Dubbo's name it. Spring's, such as `orders-dev.yml`, begin with its name,
+        which counts only if that service has an instance on the client's machine.
         """
         registry, hosts = self._context.backend.registry, (client.address, client.identity.key)
         for item in items:
+            if item.group == DUBBO_OWN_GROUP:
+                return item.service.removesuffix(".migration")
             if app := self.cached.reader_of(item):
                 return app
             for end in reversed([*re.finditer(r"[-.]|$", item.service)]):

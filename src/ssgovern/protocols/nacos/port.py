@@ -40,6 +40,7 @@ async def run(node: RunContext[None, NacosSettings]) -> AsyncIterator[None]:
     context.audit.refused.sources += (parts.items.refused.facts, grpc.inattentive)
     context.item_followers = followers
     context.service_subscribers = grpc.subscriptions.subscribers
+    context.clients.subscribers = grpc.subscriptions.readers
     async with (
         context.serving_http(settings.host, settings.port, dialect_of(parts, node.config)),
         grpc.serving(settings.host, settings.port + GRPC_PORT_OFFSET),

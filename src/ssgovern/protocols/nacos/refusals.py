@@ -97,6 +97,7 @@ class RefusedReaders:
                     session_id=row_id[:SESSION_ID_BYTES],
                     client_name=client.name,
                     address=client.address,
+                    stated_address=client.stated_address,
                     rejection=f"refused: {reason}"[: node_limits.REJECTION_CHARS_MAX],
                     port="nacos",
                 )

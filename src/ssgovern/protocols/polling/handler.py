@@ -15,7 +15,7 @@ from ssgovern.sdk.rules.language.items import check_service
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints.watching import seconds_of
-from ssgovern.server.api.http.request import WHO, ApiRequest
+from ssgovern.server.api.http.request import WHO, ApiRequest, address_of
 from ssgovern.server.service.fitness import Dismissals
 
 
@@ -46,7 +46,8 @@ async def follow(context: ApiContext, request: ApiRequest) -> Answer:
 
     def create() -> StandIn:
         name = program.name.encode()[: limits.CLIENT_NAME_BYTES_MAX].decode(errors="ignore")
-        registry = context.backend.cluster_client.separate(key.namespace, name)
+        address = address_of(request.scope, program.host)
+        registry = context.backend.cluster_client.separate(key.namespace, name, address)
         return StandIn(registry, key.group, program, context.backend.registry.has_unclaimed)
 
     earlier = service.stand_ins.get(key)

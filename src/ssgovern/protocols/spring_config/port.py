@@ -20,6 +20,7 @@ async def run(node: RunContext[None, SpringConfigSettings]) -> AsyncIterator[Non
     items = CachedItems(context)
     reader, watchers = EnvironmentReader(context, items), Watchers(context, items)
     context.item_followers = watchers.followers
+    context.clients.subscribers = watchers.readers
     dialect = SpringConfigRoutes(context, reader, watchers, settings.namespace).dialect()
     async with context.serving_http(settings.host, settings.port, dialect):
         yield

@@ -7,10 +7,10 @@ listed with a version only once it has reported that it started or refreshed wit
 from __future__ import annotations
 
 import asyncio
-import hashlib
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Annotated
 
 from pydantic import BaseModel, Field
@@ -18,13 +18,14 @@ from pydantic import BaseModel, Field
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
 from ssgovern.capabilities.configuration.items_for import READ
 from ssgovern.model import ServiceKey
-from ssgovern.model.session import SESSION_ID_BYTES
 from ssgovern.protocols.spring_config import limits
 from ssgovern.protocols.spring_config.reading import identity_of
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import Request
+from ssgovern.server.api.foreign.port_clients import PortReader, client_id
+from ssgovern.server.api.foreign.topic_cache import ItemCopy
 from ssgovern.server.api.http.cancellation import ListenerLeft
 from ssgovern.wire.pb import applied_pb2
 
@@ -91,7 +92,7 @@ class Watchers:
             await self._items.stored(item, identity)
         loaded = [pair for each in state.loaded for pair in each.by_key()]
         wait_ms = min(state.wait_ms, limits.WATCH_MS)
-        client_id = self._list(caller, state, items, wait_ms)
+        id_ = self._list(caller, state, items, wait_ms)
         woken = asyncio.Event()
 
         def has_changed() -> bool:
@@ -114,7 +115,7 @@ class Watchers:
                             await woken.wait()
                             woken.clear()
         except ListenerLeft:
-            self._watchers.pop(client_id, None)
+            self._watchers.pop(id_, None)
             raise
         finally:
             for item, _ in items.values():
@@ -130,28 +131,35 @@ class Watchers:
     ) -> bytes:
         """List an application as a follower of its items, and return its id."""
         watchers, now_s = self._watchers, asyncio.get_running_loop().time()
-        client_id = hashlib.sha256(f"{caller.address} {state.name}".encode()).digest()
-        watchers.pop(client_id, None)
+        id_ = client_id("", caller.address, state.name)
+        watchers.pop(id_, None)
         while watchers and (
             len(watchers) >= limits.WATCHERS_MAX or next(iter(watchers.values())).until_s < now_s
         ):
             del watchers[next(iter(watchers))]
         applied = dict(pair for each in state.applied for pair in each.by_key())
         until_s = now_s + (wait_ms + limits.REFRESH_MS) / 1000.0
-        watchers[client_id] = _Watcher(
+        watchers[id_] = _Watcher(
             state.name, caller.address, state.rejection, items, applied, until_s
         )
-        return client_id
+        return id_
+
+    def readers(self) -> Iterator[PortReader]:
+        """Yield the applications that follow any item."""
+        now_s = asyncio.get_running_loop().time()
+        for each in (each for each in self._watchers.values() if each.until_s >= now_s):
+            topics = partial(list, map(ItemCopy.topic, each.items))
+            yield PortReader(each.name.partition(" (")[0], each.address, "", topics)
 
     def followers(self, key: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
         """Yield the applications that follow an item."""
         now_s = asyncio.get_running_loop().time()
-        for client_id, each in self._watchers.items():
+        for id_, each in self._watchers.items():
             if key not in each.items or each.until_s < now_s:
                 continue
             item, identity = each.items[key]
             row = applied_pb2.ServiceSubscriber(
-                session_id=client_id[:SESSION_ID_BYTES],
+                session_id=id_,
                 client_name=each.name,
                 address=each.address,
                 says=True,

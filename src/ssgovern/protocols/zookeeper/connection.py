@@ -32,7 +32,7 @@ from ssgovern.protocols.zookeeper.wire import Code, Op, RecordReader, RequestRef
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.connection_leases import ConnectionLeases
 from ssgovern.server.api.foreign.context import ProtocolContext
-from ssgovern.server.api.foreign.port_clients import SeenClient
+from ssgovern.server.api.foreign.port_clients import PortReader, SeenClient
 from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
 
 _logger = logging.getLogger("ssgovern.node")
@@ -59,6 +59,7 @@ class ZooKeeperServer:
         self.sent_away: dict[int, float] = {}
         """When this node sent away each session without instances, while it was unfit."""
         self._logged: set[tuple[str, str]] = set()
+        context.clients.watchers = lambda: filter(None, (e.as_reader() for e in self.connections))
 
     async def close_silent(self) -> None:
         """Close the connections that are silent or must move to another node, until cancelled."""
@@ -112,6 +113,13 @@ class ZooKeeperConnection(TcpConnection):
         self._authenticated: Caller | None = None
         self._is_admitted = False
         """Whether the client has shown the rights that its session needs."""
+
+    def as_reader(self) -> PortReader | None:
+        """Return the client with its watches, once it has a session."""
+        if (session := self._session) is None or self._requests is None:
+            return None
+        names = session.application, self.address, session.stated_address
+        return PortReader(*names, self._requests.topics.keys, str(session.id))
 
     # --- as a `TcpConnection` --------------------------------------------------------------
 

@@ -13,6 +13,7 @@ from urllib.parse import quote_plus, unquote_plus
 
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model import ServiceKey, valid_key
+from ssgovern.model.topics import under
 from ssgovern.protocols.zookeeper.settings import ZooKeeperSettings
 from ssgovern.protocols.zookeeper.wire import Code, RequestRefusedError
 
@@ -109,6 +110,13 @@ class Layout:
     def key(self, service: str) -> ServiceKey:
         """Return the key of a service. Raises if the name is invalid."""
         return valid_key(self.namespace, self.group, service)
+
+    def topic_of(self, place: InstancePath) -> ServiceKey:
+        """Return the service of a folder. An interface has one for each version and group."""
+        if not place.category:
+            return self.key(place.subject)
+        prefix = f"{place.category}:{place.subject.replace('$', NESTED)}:"
+        return under(ServiceKey(self.namespace, self.group, prefix))
 
     def folder_of(self, service: str) -> str | None:
         """Return the folder of a service's instances; None if its name fits no path."""

@@ -14,12 +14,13 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, PermissionDeniedError
 from ssgovern.model import ServiceKey
+from ssgovern.model.topics import under
 from ssgovern.protocols.zookeeper import limits as zookeeper_limits
 from ssgovern.protocols.zookeeper import wire
 from ssgovern.protocols.zookeeper.documents import read_node
 from ssgovern.protocols.zookeeper.folders import Children, InstanceFolders, with_children
 from ssgovern.protocols.zookeeper.items import ItemNodes
-from ssgovern.protocols.zookeeper.paths import FixedFolder, InstancePath, ItemPath, Layout
+from ssgovern.protocols.zookeeper.paths import FixedFolder, InstancePath, ItemPath, Layout, Place
 from ssgovern.protocols.zookeeper.sessions import ClientSession
 from ssgovern.protocols.zookeeper.watches import Watcher, WatchKind
 from ssgovern.protocols.zookeeper.wire import (
@@ -34,6 +35,7 @@ from ssgovern.protocols.zookeeper.wire import (
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.server.api.foreign.topic_cache import ItemCopy
 
 _PERSISTENT, _EPHEMERAL, _CONTAINER = 0, 1, 4
 _LASTING_KINDS = {0: WatchKind.PERSISTENT, 1: WatchKind.RECURSIVE}
@@ -80,6 +82,8 @@ class TreeRequests:
         """The groups of items that the client has listed, or on which it has a lasting watch."""
         self._patience_s = session.timeout_ms / 3000.0
         """How much longer reads may wait after a restore. A client leaves after twice that time."""
+        self.topics: dict[ServiceKey, None] = {}
+        """The services and items that the client has watched, for the lists of their users."""
         self.path = ""
         """The path of the last request, for the log."""
 
@@ -175,7 +179,17 @@ class TreeRequests:
         if watch_absent if found is None else watch_present:
             kind = WatchKind.CHILDREN if lists else WatchKind.DATA
             (watch_item or Watcher.add)(self._watcher, kind, path)
+            self._note_watch(place)
         return found
+
+    def _note_watch(self, place: Place, *, is_recursive: bool = False) -> None:
+        if len(self.topics) >= zookeeper_limits.WATCHES_PER_CONNECTION_MAX:
+            return
+        if isinstance(place, ItemPath):
+            is_tree = is_recursive or not place.key.service
+            self.topics[ItemCopy.topic(under(place.key) if is_tree else place.key)] = None
+        elif isinstance(place, InstancePath):
+            self.topics[self._layout.topic_of(place)] = None
 
     async def _wait_for_owners(self, caller: Caller, place: InstancePath) -> None:
         """Delay a list after a restore. An error instead would cost the client its watch."""
@@ -208,6 +222,7 @@ class TreeRequests:
                 "a lasting watch must be on configuration, or recursive and on an application: a "
                 "CuratorCache stays empty here",
             )
+        self._note_watch(place, is_recursive=is_recursive)
 
     async def _watch_items(
         self, caller: Caller, key: ServiceKey, kind: WatchKind, path: str, top: str

@@ -24,7 +24,9 @@ from ssgovern.errors import (
     SsGovernError,
     UnavailableError,
 )
+from ssgovern.limits import PORT_CLIENT_CHARS_MAX
 from ssgovern.model import ServiceKey
+from ssgovern.model.instance import application_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.protocols.zookeeper import limits
 from ssgovern.protocols.zookeeper.folders import InstanceFolders
@@ -72,6 +74,8 @@ class ClientSession:
     ) -> None:
         self.id = session_id_of(password)
         self.timeout_ms = timeout_ms
+        self.application = self.stated_address = ""
+        """As its first instance states them, for the lists of subscribers."""
         self._context = context
         self._writer = context.instance_writer
         self._disconnect = disconnect
@@ -135,7 +139,14 @@ class ClientSession:
             if len(names) != 1:
                 return False
             self._owned[names[0]] = entry
+            if (found := services.copy_of(names[0].key).find(names[0].id)) is not None:
+                self._maybe_name(names[0].key, found)
         return True
+
+    def _maybe_name(self, key: ServiceKey, instance: model_pb2.Instance) -> None:
+        if not self.application:
+            name = application_of(key.service, instance.metadata)
+            self.application, self.stated_address = name[:PORT_CLIENT_CHARS_MAX], instance.host
 
     async def _find(self) -> model_pb2.Instance | None:
         return await registrar_of(self._context.backend).find(self._record.key, self._record.id)
@@ -155,7 +166,7 @@ class ClientSession:
         )
         self._is_recorded = True
 
-    async def end(self, *, keeps_instances: bool = False) -> None:
+    async def end(self, *, keeps_instances: bool = False, is_lost: bool = False) -> None:
         """End the session, unless its client has resumed it on another connection."""
         async with self._writing:
             if self._has_ended:
@@ -171,10 +182,10 @@ class ClientSession:
                     return
             names = [] if keeps_instances else list(self._owned)
             names += [] if found is None else [self._record]
-            await write_all([partial(self._remove, each) for each in names])
+            await write_all([partial(self._remove, each, is_lost=is_lost) for each in names])
 
-    async def _remove(self, name: LeaseName) -> None:
-        await self._writer.deregister(self._node, name)
+    async def _remove(self, name: LeaseName, *, is_lost: bool) -> None:
+        await self._writer.deregister(self._node, name, is_lost=is_lost)
 
     # --- ephemeral nodes -------------------------------------------------------------------
 
@@ -207,6 +218,7 @@ class ClientSession:
                 raise LimitExceededError(f"a session has at most {most} instances", limit=most)
             lifetime = Lifetime(0, self.timeout_ms)
             await self._writer.register(caller, key, instance, lifetime, holder=name.holder)
+            self._maybe_name(key, instance)
             if name not in self._owned:
                 self._owned[name] = _digest(key.service) + _digest(name.id) + _digest(path)
                 await self._save_owned()
@@ -285,4 +297,4 @@ class ClientSession:
 
     def removals(self) -> list[Write]:
         """Return the write that ends the session."""
-        return [self.end]
+        return [partial(self.end, is_lost=True)]

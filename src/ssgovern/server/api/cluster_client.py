@@ -74,10 +74,15 @@ class ClusterClient:
             return registry
         return registry._scoped(namespace or registry.namespace, reach)
 
-    def separate(self, namespace: str, client_name: str) -> Registry:
-        """Return a new client with a session of its own, which the caller opens and closes."""
+    def separate(self, namespace: str, client_name: str, address: str = "") -> Registry:
+        """Return a new client with a session of its own, which the caller opens and closes.
+
+        `address` is that of the program for which it subscribes, for the lists of subscribers.
+        """
         self._check_open()
-        return self._connect(namespace=namespace, client_name=client_name)
+        registry = self._connect(namespace=namespace, client_name=client_name)
+        registry._session.hello.stated_address = address
+        return registry
 
     async def events_of(self, namespace: str, only: EventFilter, timeout_ms: int) -> EventPage:
         """Return the newest events of a namespace that pass a filter, as many as a page holds."""

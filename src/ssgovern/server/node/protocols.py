@@ -91,6 +91,7 @@ async def serving(
         node.protocol_responses = {name: each.responses for name, each in contexts.items()}
         node.push.applied.unconfirmed_ports = partial(_reading_ports, services, items)
         node.push.applied.foreign_followers = partial(_followers, contexts.values())
+        node.push.applied.foreign_readers = partial(_readers, contexts.values())
         node.access.uses.of_ports = partial(_token_users, config.node.id, contexts.values())
         yield contexts
 
@@ -131,6 +132,12 @@ def _followers(
             yield from each.item_followers(topic._replace(group=group))
         elif not capability and each.service_subscribers is not None:
             yield from each.service_subscribers(topic)
+
+
+def _readers(
+    contexts: Iterable[ProtocolContext], topic: ServiceKey
+) -> Iterator[applied_pb2.ServiceSubscriber]:
+    return (row for each in contexts for row in each.clients.readers_of(topic, each.name))
 
 
 def _token_users(node_id: int, contexts: Iterable[ProtocolContext]) -> Iterator[tuple[str, bytes]]:

@@ -156,6 +156,9 @@ class AppliedPositions:
         self.foreign_followers: Callable[[ServiceKey], Iterable[applied_pb2.ServiceSubscriber]]
         self.foreign_followers = lambda _key: ()
         """Lists the clients that follow a topic through other ports. Waits do not count them."""
+        self.foreign_readers: Callable[[ServiceKey], Iterable[applied_pb2.ServiceSubscriber]]
+        self.foreign_readers = lambda _key: ()
+        """Lists the ports' clients that poll or watch a topic, and report nothing about it."""
 
     def __repr__(self) -> str:
         return (
@@ -491,7 +494,14 @@ class AppliedPositions:
         return response
 
     def page(
-        self, key: ServiceKey, after: bytes, size: int, now_s: float, *, of_ports: bool = False
+        self,
+        key: ServiceKey,
+        after: bytes,
+        size: int,
+        now_s: float,
+        *,
+        of_ports: bool = False,
+        with_readers: bool = False,
     ) -> applied_pb2.SubscribersResponse:
         """Return a page of a service's subscribers, ordered by session id.
 
@@ -501,8 +511,11 @@ class AppliedPositions:
         behind = (each for each in self._audience(key) if each.who.session_id > after)
         found = nsmallest(size + 1, behind, key=lambda each: each.who.session_id)
         rows = [self._row(each, key, now_s) for each in found]
-        if of_ports or split_group(key.group)[0]:
-            rows += (each for each in self.foreign_followers(key) if each.session_id > after)
+        foreign = list(self.foreign_followers(key)) if of_ports or split_group(key.group)[0] else []
+        if with_readers:
+            known = {each.session_id for each in foreign}
+            foreign += (each for each in self.foreign_readers(key) if each.session_id not in known)
+        rows += (each for each in foreign if each.session_id > after)
         rows.sort(key=lambda each: each.session_id)
         response = applied_pb2.SubscribersResponse(
             subscribers=rows[:size], unconfirmed_ports=self.unconfirmed_ports(key)
@@ -531,6 +544,7 @@ class AppliedPositions:
             says=applied is not None,
             features=who.features,
             roles=who.roles,
+            stated_address=who.stated_address,
         )
         if applied is not None:
             position = applied.get(key, ORIGIN)

@@ -10,14 +10,17 @@ misses no event, unless the next response has the flag `lost` set.
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterable, Iterator
 from itertools import islice
 
 from ssgovern import limits
+from ssgovern.core.registry.entries import undecided
 from ssgovern.core.registry.events import DEREGISTERED, REGISTERED, InstanceEvent, RecentEvents
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId, Reach, ServiceKey, check_name, shard_of
 from ssgovern.model.hosts import Address
+from ssgovern.model.instance import DUBBO_PREFIXES, application_of
 from ssgovern.model.names import LINK_REPORTS_GROUP, SYSTEM_NAMESPACE
 from ssgovern.server.service.cluster_events import ClusterEvents, add_cluster
 from ssgovern.wire.codec import check_from_wire
@@ -77,10 +80,8 @@ class EventReads:
         most: int,
         response: native_pb2.EventsResponse,
     ) -> None:
-        found = [
-            event for _, event in islice(_matching(self._recent.newest(), request, reach), most)
-        ]
-        response.events.extend(map(_to_wire, reversed(found)))
+        found = list(islice(_matching(self._recent.newest(), request, reach), most))
+        response.events.extend(_to_wire(e, self._recent.author_of(n)) for n, e in reversed(found))
         response.last = self._recent.last
         if request.cluster and _wants(request, native_pb2.EVENT_CLUSTER):
             decided = self.cluster.newest(most, request.from_ms, request.before_ms)
@@ -98,7 +99,7 @@ class EventReads:
         after = request.after if request.life == self._life else 0
         response.lost = 0 < after < recent.first - 1
         found = list(islice(_matching(recent.after(after), request, reach), most))
-        response.events.extend(_to_wire(event) for _, event in found)
+        response.events.extend(_to_wire(event, recent.author_of(n)) for n, event in found)
         # If the page is full, more matches may follow its last event. Otherwise all events have
         # been scanned.
         response.last = found[-1][0] if len(found) == most else recent.last
@@ -156,7 +157,7 @@ def changes_between(
 # --- formatting ---------------------------------------------------------------------------
 
 
-def _to_wire(event: InstanceEvent) -> native_pb2.Event:
+def _to_wire(event: InstanceEvent, author: str) -> native_pb2.Event:
     """Convert an event to its wire form."""
     before = None if event.before is None else _decoded(event.before.encoded)
     after = None if event.after is None else _decoded(event.after.encoded)
@@ -172,12 +173,18 @@ def _to_wire(event: InstanceEvent) -> native_pb2.Event:
         epoch=event.position.epoch,
         revision=event.position.revision,
         session_id=event.session_id,
+        author=author,
     )
     wire_key = message.service
     wire_key.namespace, wire_key.group, wire_key.service = key
     if before is not None and after is not None:
         for name, was, now in _cut_differences(before, after):
             message.changes.add(name=name, before=was, after=now)
+    # This changes `shown`, so it comes last.
+    own = undecided(shown)
+    message.fingerprint = zlib.crc32(repr((own.version, sorted(own.metadata.items()))).encode())
+    if key.service.startswith(DUBBO_PREFIXES):
+        message.application = _cut(application_of(key.service, own.metadata))
     return message
 
 

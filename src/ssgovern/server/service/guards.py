@@ -29,6 +29,7 @@ SOMEWHERE = ServiceKey("", "", "")
 """Stands for any service, where only a search can tell which one a request is about."""
 
 _is_guarded: ContextVar[Sequence[bool]] = ContextVar("is_guarded", default=())
+_author: ContextVar[str] = ContextVar("author", default="")
 
 
 class Actor(NamedTuple):
@@ -131,6 +132,7 @@ class Permit:
     def __enter__(self) -> Permit:
         self._block = ExitStack()
         self._block.enter_context(forwarding(is_guarded=True))
+        self._block.callback(_author.reset, _author.set(self.actor.name))
         return self
 
     def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> None:
@@ -161,6 +163,11 @@ def check_forwarded(*, is_change: bool) -> bool:
     if is_change and not all(mark):
         raise PermissionDeniedError(NO_GUARD)
     return any(mark)
+
+
+def forwarded_author() -> str:
+    """Return the caller within whose `Permit` this node sends a request; empty for its own work."""
+    return _author.get() if any(_is_guarded.get()) else ""
 
 
 def _named(key: ServiceKey | None) -> str:

@@ -17,6 +17,7 @@ class SubscriberIdentity(NamedTuple):
     """The traffic rule features that the client says it supports."""
     roles: str = ""
     """The client's part in enforcing those rules."""
+    stated_address: str = ""
 
 
 class PushReceiver(Protocol):

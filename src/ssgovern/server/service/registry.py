@@ -331,7 +331,11 @@ class RegistryService:
         self._proposer.propose(shard, record, waiter)
 
     def deregister(
-        self, session: ServerSession | None, request: native_pb2.DeregisterRequest, waiter: Waiter
+        self,
+        session: ServerSession | None,
+        request: native_pb2.DeregisterRequest,
+        waiter: Waiter,
+        author: str = "",
     ) -> None:
         """Propose removing an instance. `session` is None if the node itself removes it."""
         key = validation.service_key(request.service)
@@ -348,6 +352,8 @@ class RegistryService:
                 session_id=self._owner(session, request),
                 any_owner=request.any_owner,
                 if_revision=request.if_revision,
+                author=author,
+                is_lost=request.is_lost,
             ),
         )
         if request.any_owner:
@@ -356,7 +362,11 @@ class RegistryService:
         self.deregistrations += 1
 
     def update(
-        self, session: ServerSession, request: native_pb2.UpdateRequest, waiter: Waiter
+        self,
+        session: ServerSession,
+        request: native_pb2.UpdateRequest,
+        waiter: Waiter,
+        author: str = "",
     ) -> None:
         """Propose to change fields of an instance."""
         key = validation.service_key(request.service)
@@ -377,6 +387,7 @@ class RegistryService:
                 any_owner=request.any_owner,
                 if_revision=request.if_revision,
                 change=request.change,
+                author=author,
             ),
         )
         self._proposer.propose(shard, record, waiter)

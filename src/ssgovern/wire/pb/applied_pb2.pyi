@@ -38,16 +38,18 @@ class AppliedService(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., age_ms: _Optional[int] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., rejected_revision: _Optional[int] = ..., warning: _Optional[str] = ...) -> None: ...
 
 class SubscribersRequest(_message.Message):
-    __slots__ = ("service", "page_size", "after", "of_ports")
+    __slots__ = ("service", "page_size", "after", "of_ports", "with_readers")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     AFTER_FIELD_NUMBER: _ClassVar[int]
     OF_PORTS_FIELD_NUMBER: _ClassVar[int]
+    WITH_READERS_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     page_size: int
     after: bytes
     of_ports: bool
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., page_size: _Optional[int] = ..., after: _Optional[bytes] = ..., of_ports: _Optional[bool] = ...) -> None: ...
+    with_readers: bool
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., page_size: _Optional[int] = ..., after: _Optional[bytes] = ..., of_ports: _Optional[bool] = ..., with_readers: _Optional[bool] = ...) -> None: ...
 
 class SubscribersResponse(_message.Message):
     __slots__ = ("epoch", "revision", "subscribers", "next_after", "unconfirmed_ports")
@@ -64,7 +66,7 @@ class SubscribersResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., subscribers: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., next_after: _Optional[bytes] = ..., unconfirmed_ports: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ServiceSubscriber(_message.Message):
-    __slots__ = ("session_id", "client_name", "address", "says", "epoch", "revision", "behind_ms", "disconnected", "version", "rejection", "features", "warning", "roles", "port")
+    __slots__ = ("session_id", "client_name", "address", "says", "epoch", "revision", "behind_ms", "disconnected", "version", "rejection", "features", "warning", "roles", "port", "stated_address")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -79,6 +81,7 @@ class ServiceSubscriber(_message.Message):
     WARNING_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     PORT_FIELD_NUMBER: _ClassVar[int]
+    STATED_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     client_name: str
     address: str
@@ -93,7 +96,8 @@ class ServiceSubscriber(_message.Message):
     warning: str
     roles: str
     port: str
-    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., features: _Optional[str] = ..., warning: _Optional[str] = ..., roles: _Optional[str] = ..., port: _Optional[str] = ...) -> None: ...
+    stated_address: str
+    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., features: _Optional[str] = ..., warning: _Optional[str] = ..., roles: _Optional[str] = ..., port: _Optional[str] = ..., stated_address: _Optional[str] = ...) -> None: ...
 
 class AwaitAppliedRequest(_message.Message):
     __slots__ = ("service", "epoch", "revision", "timeout_ms")

@@ -1,3 +1,4 @@
+from ssgovern.wire.pb import model_pb2 as _model_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
@@ -43,3 +44,68 @@ class PortClient(_message.Message):
     is_tls: bool
     idle_ms: int
     def __init__(self, protocol: _Optional[str] = ..., application: _Optional[str] = ..., version: _Optional[str] = ..., address: _Optional[str] = ..., stated_address: _Optional[str] = ..., user: _Optional[str] = ..., has_weak_password: _Optional[bool] = ..., is_tls: _Optional[bool] = ..., idle_ms: _Optional[int] = ...) -> None: ...
+
+class UsesRequest(_message.Message):
+    __slots__ = ("text", "addresses", "topics", "credential", "services_only")
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    CREDENTIAL_FIELD_NUMBER: _ClassVar[int]
+    SERVICES_ONLY_FIELD_NUMBER: _ClassVar[int]
+    text: str
+    addresses: _containers.RepeatedScalarFieldContainer[str]
+    topics: _containers.RepeatedCompositeFieldContainer[_model_pb2.ServiceKey]
+    credential: str
+    services_only: bool
+    def __init__(self, text: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., topics: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., credential: _Optional[str] = ..., services_only: _Optional[bool] = ...) -> None: ...
+
+class UsesResponse(_message.Message):
+    __slots__ = ("clients", "instances", "more")
+    CLIENTS_FIELD_NUMBER: _ClassVar[int]
+    INSTANCES_FIELD_NUMBER: _ClassVar[int]
+    MORE_FIELD_NUMBER: _ClassVar[int]
+    clients: _containers.RepeatedCompositeFieldContainer[ClientUses]
+    instances: _containers.RepeatedCompositeFieldContainer[RegisteredUse]
+    more: bool
+    def __init__(self, clients: _Optional[_Iterable[_Union[ClientUses, _Mapping]]] = ..., instances: _Optional[_Iterable[_Union[RegisteredUse, _Mapping]]] = ..., more: _Optional[bool] = ...) -> None: ...
+
+class ClientUses(_message.Message):
+    __slots__ = ("protocol", "application", "address", "topics")
+    PROTOCOL_FIELD_NUMBER: _ClassVar[int]
+    APPLICATION_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    TOPICS_FIELD_NUMBER: _ClassVar[int]
+    protocol: str
+    application: str
+    address: str
+    topics: _containers.RepeatedCompositeFieldContainer[_model_pb2.ServiceKey]
+    def __init__(self, protocol: _Optional[str] = ..., application: _Optional[str] = ..., address: _Optional[str] = ..., topics: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ...) -> None: ...
+
+class RegisteredUse(_message.Message):
+    __slots__ = ("service", "application", "address")
+    SERVICE_FIELD_NUMBER: _ClassVar[int]
+    APPLICATION_FIELD_NUMBER: _ClassVar[int]
+    ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    service: _model_pb2.ServiceKey
+    application: str
+    address: str
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., application: _Optional[str] = ..., address: _Optional[str] = ...) -> None: ...
+
+class NamesRequest(_message.Message):
+    __slots__ = ("addresses",)
+    ADDRESSES_FIELD_NUMBER: _ClassVar[int]
+    addresses: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, addresses: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class NamesResponse(_message.Message):
+    __slots__ = ("names",)
+    class NamesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: str
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[str] = ...) -> None: ...
+    NAMES_FIELD_NUMBER: _ClassVar[int]
+    names: _containers.ScalarMap[str, str]
+    def __init__(self, names: _Optional[_Mapping[str, str]] = ...) -> None: ...

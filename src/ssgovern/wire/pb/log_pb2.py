@@ -15,7 +15,7 @@ from ssgovern.wire.pb import model_pb2 as ssgovern_dot_v1_dot_model__pb2
 from ssgovern.wire.pb import native_pb2 as ssgovern_dot_v1_dot_native__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15ssgovern/v1/log.proto\x12\x0bssgovern.v1\x1a\x17ssgovern/v1/model.proto\x1a\x18ssgovern/v1/native.proto\"\xad\x03\n\x06Record\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x35\n\nregistered\x18\x02 \x01(\x0b\x32\x1f.ssgovern.v1.InstanceRegisteredH\x00\x12\x39\n\x0c\x64\x65registered\x18\x03 \x01(\x0b\x32!.ssgovern.v1.InstanceDeregisteredH\x00\x12/\n\x07updated\x18\x04 \x01(\x0b\x32\x1c.ssgovern.v1.InstanceUpdatedH\x00\x12\x32\n\rsession_ended\x18\x05 \x01(\x0b\x32\x19.ssgovern.v1.SessionEndedH\x00\x12\x32\n\repoch_started\x18\x06 \x01(\x0b\x32\x19.ssgovern.v1.EpochStartedH\x00\x12\x32\n\ncapability\x18\x08 \x01(\x0b\x32\x1c.ssgovern.v1.CapabilityEntryH\x00\x12\x32\n\rcheck_changed\x18\t \x01(\x0b\x32\x19.ssgovern.v1.CheckChangedH\x00\x12\x15\n\rapply_version\x18\x07 \x01(\rB\x08\n\x06\x63hange\"\xa6\x01\n\x12InstanceRegistered\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\'\n\x08instance\x18\x02 \x01(\x0b\x32\x15.ssgovern.v1.Instance\x12\x12\n\nsession_id\x18\x03 \x01(\x0c\x12)\n\tcondition\x18\x04 \x01(\x0b\x32\x16.ssgovern.v1.Condition\"\x91\x01\n\x14InstanceDeregistered\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x13\n\x0binstance_id\x18\x02 \x01(\t\x12\x12\n\nsession_id\x18\x03 \x01(\x0c\x12\x11\n\tany_owner\x18\x04 \x01(\x08\x12\x13\n\x0bif_revision\x18\x05 \x01(\x04\"\xb9\x01\n\x0fInstanceUpdated\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x13\n\x0binstance_id\x18\x02 \x01(\t\x12\x12\n\nsession_id\x18\x03 \x01(\x0c\x12\x11\n\tany_owner\x18\x04 \x01(\x08\x12\x13\n\x0bif_revision\x18\x05 \x01(\x04\x12+\n\x06\x63hange\x18\x06 \x01(\x0b\x32\x1b.ssgovern.v1.InstanceChange\"\xaf\x01\n\x0c\x43heckChanged\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x13\n\x0binstance_id\x18\x02 \x01(\t\x12\x10\n\x08\x63heck_id\x18\x03 \x01(\t\x12\x16\n\x0e\x63heck_revision\x18\x04 \x01(\x04\x12&\n\x05state\x18\x05 \x01(\x0e\x32\x17.ssgovern.v1.CheckState\x12\x0e\n\x06output\x18\x06 \x01(\t\"K\n\x0cSessionEnded\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\'\n\x06reason\x18\x02 \x01(\x0e\x32\x17.ssgovern.v1.SessionEnd\"\x1f\n\x0c\x45pochStarted\x12\x0f\n\x07node_id\x18\x01 \x01(\x04\"-\n\x0f\x43\x61pabilityEntry\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\"\x98\x01\n\rSnapshotChunk\x12-\n\x0c\x65poch_starts\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.EpochStart\x12.\n\x08services\x18\x02 \x03(\x0b\x32\x1c.ssgovern.v1.SnapshotService\x12(\n\x05parts\x18\x03 \x03(\x0b\x32\x19.ssgovern.v1.SnapshotPart\"*\n\x0cSnapshotPart\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\"-\n\nEpochStart\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x10\n\x08revision\x18\x02 \x01(\x04\"\xc1\x01\n\x0fSnapshotService\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x30\n\tinstances\x18\x03 \x03(\x0b\x32\x1d.ssgovern.v1.SnapshotInstance\x12\x16\n\x0eout_of_service\x18\x04 \x03(\t\x12(\n\tdecisions\x18\x05 \x03(\x0b\x32\x15.ssgovern.v1.Decision\"\xc6\x02\n\x08\x44\x65\x63ision\x12\x13\n\x0binstance_id\x18\x01 \x01(\t\x12\x16\n\x0eout_of_service\x18\x02 \x01(\x08\x12\x13\n\x06weight\x18\x03 \x01(\x01H\x00\x88\x01\x01\x12<\n\x0cmetadata_set\x18\x04 \x03(\x0b\x32&.ssgovern.v1.Decision.MetadataSetEntry\x12\x18\n\x10metadata_removed\x18\x05 \x03(\t\x12\x0f\n\x07left_ms\x18\x06 \x01(\x03\x12\'\n\x08unmarked\x18\x07 \x01(\x0b\x32\x15.ssgovern.v1.Decision\x12\x15\n\rmarks_kept_ms\x18\x08 \x01(\r\x12\x10\n\x08only_for\x18\t \x03(\x0c\x1a\x32\n\x10MetadataSetEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\t\n\x07_weight\"\xc3\x01\n\x10SnapshotInstance\x12\n\n\x02id\x18\x01 \x01(\t\x12\x12\n\nsession_id\x18\x02 \x01(\x0c\x12\x12\n\npersistent\x18\x03 \x01(\x08\x12\x10\n\x08instance\x18\x04 \x01(\x0c\x12)\n\x05older\x18\x05 \x03(\x0b\x32\x1a.ssgovern.v1.SnapshotOwner\x12)\n\x05newer\x18\x06 \x03(\x0b\x32\x1a.ssgovern.v1.SnapshotOwner\x12\x13\n\x0b\x64\x65\x66initions\x18\x07 \x01(\x0c\"^\n\rSnapshotOwner\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\x12\n\npersistent\x18\x02 \x01(\x08\x12\x10\n\x08instance\x18\x03 \x01(\x0c\x12\x13\n\x0b\x64\x65\x66initions\x18\x04 \x01(\x0c*>\n\nSessionEnd\x12\x17\n\x13SESSION_END_EXPIRED\x10\x00\x12\x17\n\x13SESSION_END_GOODBYE\x10\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x15ssgovern/v1/log.proto\x12\x0bssgovern.v1\x1a\x17ssgovern/v1/model.proto\x1a\x18ssgovern/v1/native.proto\"\xad\x03\n\x06Record\x12\x0f\n\x07time_ms\x18\x01 \x01(\x03\x12\x35\n\nregistered\x18\x02 \x01(\x0b\x32\x1f.ssgovern.v1.InstanceRegisteredH\x00\x12\x39\n\x0c\x64\x65registered\x18\x03 \x01(\x0b\x32!.ssgovern.v1.InstanceDeregisteredH\x00\x12/\n\x07updated\x18\x04 \x01(\x0b\x32\x1c.ssgovern.v1.InstanceUpdatedH\x00\x12\x32\n\rsession_ended\x18\x05 \x01(\x0b\x32\x19.ssgovern.v1.SessionEndedH\x00\x12\x32\n\repoch_started\x18\x06 \x01(\x0b\x32\x19.ssgovern.v1.EpochStartedH\x00\x12\x32\n\ncapability\x18\x08 \x01(\x0b\x32\x1c.ssgovern.v1.CapabilityEntryH\x00\x12\x32\n\rcheck_changed\x18\t \x01(\x0b\x32\x19.ssgovern.v1.CheckChangedH\x00\x12\x15\n\rapply_version\x18\x07 \x01(\rB\x08\n\x06\x63hange\"\xa6\x01\n\x12InstanceRegistered\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\'\n\x08instance\x18\x02 \x01(\x0b\x32\x15.ssgovern.v1.Instance\x12\x12\n\nsession_id\x18\x03 \x01(\x0c\x12)\n\tcondition\x18\x04 \x01(\x0b\x32\x16.ssgovern.v1.Condition\"\xb2\x01\n\x14InstanceDeregistered\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x13\n\x0binstance_id\x18\x02 \x01(\t\x12\x12\n\nsession_id\x18\x03 \x01(\x0c\x12\x11\n\tany_owner\x18\x04 \x01(\x08\x12\x13\n\x0bif_revision\x18\x05 \x01(\x04\x12\x0e\n\x06\x61uthor\x18\x06 \x01(\t\x12\x0f\n\x07is_lost\x18\x07 \x01(\x08\"\xc9\x01\n\x0fInstanceUpdated\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x13\n\x0binstance_id\x18\x02 \x01(\t\x12\x12\n\nsession_id\x18\x03 \x01(\x0c\x12\x11\n\tany_owner\x18\x04 \x01(\x08\x12\x13\n\x0bif_revision\x18\x05 \x01(\x04\x12+\n\x06\x63hange\x18\x06 \x01(\x0b\x32\x1b.ssgovern.v1.InstanceChange\x12\x0e\n\x06\x61uthor\x18\x07 \x01(\t\"\xaf\x01\n\x0c\x43heckChanged\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x13\n\x0binstance_id\x18\x02 \x01(\t\x12\x10\n\x08\x63heck_id\x18\x03 \x01(\t\x12\x16\n\x0e\x63heck_revision\x18\x04 \x01(\x04\x12&\n\x05state\x18\x05 \x01(\x0e\x32\x17.ssgovern.v1.CheckState\x12\x0e\n\x06output\x18\x06 \x01(\t\"K\n\x0cSessionEnded\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\'\n\x06reason\x18\x02 \x01(\x0e\x32\x17.ssgovern.v1.SessionEnd\"\x1f\n\x0c\x45pochStarted\x12\x0f\n\x07node_id\x18\x01 \x01(\x04\"-\n\x0f\x43\x61pabilityEntry\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\"\x98\x01\n\rSnapshotChunk\x12-\n\x0c\x65poch_starts\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.EpochStart\x12.\n\x08services\x18\x02 \x03(\x0b\x32\x1c.ssgovern.v1.SnapshotService\x12(\n\x05parts\x18\x03 \x03(\x0b\x32\x19.ssgovern.v1.SnapshotPart\"*\n\x0cSnapshotPart\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04\x62ody\x18\x02 \x01(\x0c\"-\n\nEpochStart\x12\r\n\x05\x65poch\x18\x01 \x01(\x04\x12\x10\n\x08revision\x18\x02 \x01(\x04\"\xc1\x01\n\x0fSnapshotService\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x10\n\x08revision\x18\x02 \x01(\x04\x12\x30\n\tinstances\x18\x03 \x03(\x0b\x32\x1d.ssgovern.v1.SnapshotInstance\x12\x16\n\x0eout_of_service\x18\x04 \x03(\t\x12(\n\tdecisions\x18\x05 \x03(\x0b\x32\x15.ssgovern.v1.Decision\"\xc6\x02\n\x08\x44\x65\x63ision\x12\x13\n\x0binstance_id\x18\x01 \x01(\t\x12\x16\n\x0eout_of_service\x18\x02 \x01(\x08\x12\x13\n\x06weight\x18\x03 \x01(\x01H\x00\x88\x01\x01\x12<\n\x0cmetadata_set\x18\x04 \x03(\x0b\x32&.ssgovern.v1.Decision.MetadataSetEntry\x12\x18\n\x10metadata_removed\x18\x05 \x03(\t\x12\x0f\n\x07left_ms\x18\x06 \x01(\x03\x12\'\n\x08unmarked\x18\x07 \x01(\x0b\x32\x15.ssgovern.v1.Decision\x12\x15\n\rmarks_kept_ms\x18\x08 \x01(\r\x12\x10\n\x08only_for\x18\t \x03(\x0c\x1a\x32\n\x10MetadataSetEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x42\t\n\x07_weight\"\xc3\x01\n\x10SnapshotInstance\x12\n\n\x02id\x18\x01 \x01(\t\x12\x12\n\nsession_id\x18\x02 \x01(\x0c\x12\x12\n\npersistent\x18\x03 \x01(\x08\x12\x10\n\x08instance\x18\x04 \x01(\x0c\x12)\n\x05older\x18\x05 \x03(\x0b\x32\x1a.ssgovern.v1.SnapshotOwner\x12)\n\x05newer\x18\x06 \x03(\x0b\x32\x1a.ssgovern.v1.SnapshotOwner\x12\x13\n\x0b\x64\x65\x66initions\x18\x07 \x01(\x0c\"^\n\rSnapshotOwner\x12\x12\n\nsession_id\x18\x01 \x01(\x0c\x12\x12\n\npersistent\x18\x02 \x01(\x08\x12\x10\n\x08instance\x18\x03 \x01(\x0c\x12\x13\n\x0b\x64\x65\x66initions\x18\x04 \x01(\x0c*>\n\nSessionEnd\x12\x17\n\x13SESSION_END_EXPIRED\x10\x00\x12\x17\n\x13SESSION_END_GOODBYE\x10\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -24,38 +24,38 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_DECISION_METADATASETENTRY']._loaded_options = None
   _globals['_DECISION_METADATASETENTRY']._serialized_options = b'8\001'
-  _globals['_SESSIONEND']._serialized_start=2426
-  _globals['_SESSIONEND']._serialized_end=2488
+  _globals['_SESSIONEND']._serialized_start=2475
+  _globals['_SESSIONEND']._serialized_end=2537
   _globals['_RECORD']._serialized_start=90
   _globals['_RECORD']._serialized_end=519
   _globals['_INSTANCEREGISTERED']._serialized_start=522
   _globals['_INSTANCEREGISTERED']._serialized_end=688
   _globals['_INSTANCEDEREGISTERED']._serialized_start=691
-  _globals['_INSTANCEDEREGISTERED']._serialized_end=836
-  _globals['_INSTANCEUPDATED']._serialized_start=839
-  _globals['_INSTANCEUPDATED']._serialized_end=1024
-  _globals['_CHECKCHANGED']._serialized_start=1027
-  _globals['_CHECKCHANGED']._serialized_end=1202
-  _globals['_SESSIONENDED']._serialized_start=1204
-  _globals['_SESSIONENDED']._serialized_end=1279
-  _globals['_EPOCHSTARTED']._serialized_start=1281
-  _globals['_EPOCHSTARTED']._serialized_end=1312
-  _globals['_CAPABILITYENTRY']._serialized_start=1314
-  _globals['_CAPABILITYENTRY']._serialized_end=1359
-  _globals['_SNAPSHOTCHUNK']._serialized_start=1362
-  _globals['_SNAPSHOTCHUNK']._serialized_end=1514
-  _globals['_SNAPSHOTPART']._serialized_start=1516
-  _globals['_SNAPSHOTPART']._serialized_end=1558
-  _globals['_EPOCHSTART']._serialized_start=1560
-  _globals['_EPOCHSTART']._serialized_end=1605
-  _globals['_SNAPSHOTSERVICE']._serialized_start=1608
-  _globals['_SNAPSHOTSERVICE']._serialized_end=1801
-  _globals['_DECISION']._serialized_start=1804
-  _globals['_DECISION']._serialized_end=2130
-  _globals['_DECISION_METADATASETENTRY']._serialized_start=2069
-  _globals['_DECISION_METADATASETENTRY']._serialized_end=2119
-  _globals['_SNAPSHOTINSTANCE']._serialized_start=2133
-  _globals['_SNAPSHOTINSTANCE']._serialized_end=2328
-  _globals['_SNAPSHOTOWNER']._serialized_start=2330
-  _globals['_SNAPSHOTOWNER']._serialized_end=2424
+  _globals['_INSTANCEDEREGISTERED']._serialized_end=869
+  _globals['_INSTANCEUPDATED']._serialized_start=872
+  _globals['_INSTANCEUPDATED']._serialized_end=1073
+  _globals['_CHECKCHANGED']._serialized_start=1076
+  _globals['_CHECKCHANGED']._serialized_end=1251
+  _globals['_SESSIONENDED']._serialized_start=1253
+  _globals['_SESSIONENDED']._serialized_end=1328
+  _globals['_EPOCHSTARTED']._serialized_start=1330
+  _globals['_EPOCHSTARTED']._serialized_end=1361
+  _globals['_CAPABILITYENTRY']._serialized_start=1363
+  _globals['_CAPABILITYENTRY']._serialized_end=1408
+  _globals['_SNAPSHOTCHUNK']._serialized_start=1411
+  _globals['_SNAPSHOTCHUNK']._serialized_end=1563
+  _globals['_SNAPSHOTPART']._serialized_start=1565
+  _globals['_SNAPSHOTPART']._serialized_end=1607
+  _globals['_EPOCHSTART']._serialized_start=1609
+  _globals['_EPOCHSTART']._serialized_end=1654
+  _globals['_SNAPSHOTSERVICE']._serialized_start=1657
+  _globals['_SNAPSHOTSERVICE']._serialized_end=1850
+  _globals['_DECISION']._serialized_start=1853
+  _globals['_DECISION']._serialized_end=2179
+  _globals['_DECISION_METADATASETENTRY']._serialized_start=2118
+  _globals['_DECISION_METADATASETENTRY']._serialized_end=2168
+  _globals['_SNAPSHOTINSTANCE']._serialized_start=2182
+  _globals['_SNAPSHOTINSTANCE']._serialized_end=2377
+  _globals['_SNAPSHOTOWNER']._serialized_start=2379
+  _globals['_SNAPSHOTOWNER']._serialized_end=2473
 # @@protoc_insertion_point(module_scope)

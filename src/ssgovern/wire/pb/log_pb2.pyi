@@ -51,34 +51,40 @@ class InstanceRegistered(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ..., session_id: _Optional[bytes] = ..., condition: _Optional[_Union[_native_pb2.Condition, _Mapping]] = ...) -> None: ...
 
 class InstanceDeregistered(_message.Message):
-    __slots__ = ("service", "instance_id", "session_id", "any_owner", "if_revision")
+    __slots__ = ("service", "instance_id", "session_id", "any_owner", "if_revision", "author", "is_lost")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     ANY_OWNER_FIELD_NUMBER: _ClassVar[int]
     IF_REVISION_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_FIELD_NUMBER: _ClassVar[int]
+    IS_LOST_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     instance_id: str
     session_id: bytes
     any_owner: bool
     if_revision: int
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., session_id: _Optional[bytes] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ...) -> None: ...
+    author: str
+    is_lost: bool
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., session_id: _Optional[bytes] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., author: _Optional[str] = ..., is_lost: _Optional[bool] = ...) -> None: ...
 
 class InstanceUpdated(_message.Message):
-    __slots__ = ("service", "instance_id", "session_id", "any_owner", "if_revision", "change")
+    __slots__ = ("service", "instance_id", "session_id", "any_owner", "if_revision", "change", "author")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     ANY_OWNER_FIELD_NUMBER: _ClassVar[int]
     IF_REVISION_FIELD_NUMBER: _ClassVar[int]
     CHANGE_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     instance_id: str
     session_id: bytes
     any_owner: bool
     if_revision: int
     change: _native_pb2.InstanceChange
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., session_id: _Optional[bytes] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., change: _Optional[_Union[_native_pb2.InstanceChange, _Mapping]] = ...) -> None: ...
+    author: str
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., session_id: _Optional[bytes] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., change: _Optional[_Union[_native_pb2.InstanceChange, _Mapping]] = ..., author: _Optional[str] = ...) -> None: ...
 
 class CheckChanged(_message.Message):
     __slots__ = ("service", "instance_id", "check_id", "check_revision", "state", "output")

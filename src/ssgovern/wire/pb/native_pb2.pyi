@@ -102,7 +102,7 @@ class Error(_message.Message):
     def __init__(self, code: _Optional[int] = ..., retry: _Optional[int] = ..., message: _Optional[str] = ..., fields: _Optional[_Mapping[str, str]] = ...) -> None: ...
 
 class HelloRequest(_message.Message):
-    __slots__ = ("version_min", "version_max", "role", "client_name", "session_id", "session_secret", "token")
+    __slots__ = ("version_min", "version_max", "role", "client_name", "session_id", "session_secret", "token", "stated_address")
     VERSION_MIN_FIELD_NUMBER: _ClassVar[int]
     VERSION_MAX_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -110,6 +110,7 @@ class HelloRequest(_message.Message):
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_SECRET_FIELD_NUMBER: _ClassVar[int]
     TOKEN_FIELD_NUMBER: _ClassVar[int]
+    STATED_ADDRESS_FIELD_NUMBER: _ClassVar[int]
     version_min: int
     version_max: int
     role: Role
@@ -117,7 +118,8 @@ class HelloRequest(_message.Message):
     session_id: bytes
     session_secret: bytes
     token: str
-    def __init__(self, version_min: _Optional[int] = ..., version_max: _Optional[int] = ..., role: _Optional[_Union[Role, str]] = ..., client_name: _Optional[str] = ..., session_id: _Optional[bytes] = ..., session_secret: _Optional[bytes] = ..., token: _Optional[str] = ...) -> None: ...
+    stated_address: str
+    def __init__(self, version_min: _Optional[int] = ..., version_max: _Optional[int] = ..., role: _Optional[_Union[Role, str]] = ..., client_name: _Optional[str] = ..., session_id: _Optional[bytes] = ..., session_secret: _Optional[bytes] = ..., token: _Optional[str] = ..., stated_address: _Optional[str] = ...) -> None: ...
 
 class ChallengeRequest(_message.Message):
     __slots__ = ()
@@ -262,7 +264,7 @@ class RegisterResponse(_message.Message):
     def __init__(self, results: _Optional[_Iterable[_Union[RegisterResult, _Mapping]]] = ...) -> None: ...
 
 class DeregisterRequest(_message.Message):
-    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "lease", "tell_before", "audited")
+    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "lease", "tell_before", "audited", "author", "is_lost")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     ANY_OWNER_FIELD_NUMBER: _ClassVar[int]
@@ -270,6 +272,8 @@ class DeregisterRequest(_message.Message):
     LEASE_FIELD_NUMBER: _ClassVar[int]
     TELL_BEFORE_FIELD_NUMBER: _ClassVar[int]
     AUDITED_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_FIELD_NUMBER: _ClassVar[int]
+    IS_LOST_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     instance_id: str
     any_owner: bool
@@ -277,7 +281,9 @@ class DeregisterRequest(_message.Message):
     lease: Lease
     tell_before: bool
     audited: bool
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ..., audited: _Optional[bool] = ...) -> None: ...
+    author: str
+    is_lost: bool
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ..., audited: _Optional[bool] = ..., author: _Optional[str] = ..., is_lost: _Optional[bool] = ...) -> None: ...
 
 class DeregisterResponse(_message.Message):
     __slots__ = ("epoch", "revision", "removed", "before", "may_return", "stays_disabled")
@@ -296,7 +302,7 @@ class DeregisterResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., removed: _Optional[bool] = ..., before: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ..., may_return: _Optional[bool] = ..., stays_disabled: _Optional[bool] = ...) -> None: ...
 
 class UpdateRequest(_message.Message):
-    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "change", "lease", "tell_before", "audited")
+    __slots__ = ("service", "instance_id", "any_owner", "if_revision", "change", "lease", "tell_before", "audited", "author")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     ANY_OWNER_FIELD_NUMBER: _ClassVar[int]
@@ -305,6 +311,7 @@ class UpdateRequest(_message.Message):
     LEASE_FIELD_NUMBER: _ClassVar[int]
     TELL_BEFORE_FIELD_NUMBER: _ClassVar[int]
     AUDITED_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     instance_id: str
     any_owner: bool
@@ -313,7 +320,8 @@ class UpdateRequest(_message.Message):
     lease: Lease
     tell_before: bool
     audited: bool
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., change: _Optional[_Union[InstanceChange, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ..., audited: _Optional[bool] = ...) -> None: ...
+    author: str
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., any_owner: _Optional[bool] = ..., if_revision: _Optional[int] = ..., change: _Optional[_Union[InstanceChange, _Mapping]] = ..., lease: _Optional[_Union[Lease, _Mapping]] = ..., tell_before: _Optional[bool] = ..., audited: _Optional[bool] = ..., author: _Optional[str] = ...) -> None: ...
 
 class InstanceChange(_message.Message):
     __slots__ = ("weight", "status", "out_of_service", "metadata_set", "metadata_remove", "metadata_clear", "reset", "mark_kept_ms")
@@ -1015,7 +1023,7 @@ class TokenUse(_message.Message):
     def __init__(self, token_id: _Optional[str] = ..., minutes_ago: _Optional[int] = ..., sessions: _Optional[int] = ..., session_ids: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class AccessUserChange(_message.Message):
-    __slots__ = ("name", "create", "password", "password_hash", "set_roles", "roles", "disabled", "if_password_hash")
+    __slots__ = ("name", "create", "password", "password_hash", "set_roles", "roles", "disabled", "if_password_hash", "convert")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CREATE_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_FIELD_NUMBER: _ClassVar[int]
@@ -1024,6 +1032,7 @@ class AccessUserChange(_message.Message):
     ROLES_FIELD_NUMBER: _ClassVar[int]
     DISABLED_FIELD_NUMBER: _ClassVar[int]
     IF_PASSWORD_HASH_FIELD_NUMBER: _ClassVar[int]
+    CONVERT_FIELD_NUMBER: _ClassVar[int]
     name: str
     create: bool
     password: str
@@ -1032,7 +1041,8 @@ class AccessUserChange(_message.Message):
     roles: _containers.RepeatedScalarFieldContainer[str]
     disabled: bool
     if_password_hash: str
-    def __init__(self, name: _Optional[str] = ..., create: _Optional[bool] = ..., password: _Optional[str] = ..., password_hash: _Optional[str] = ..., set_roles: _Optional[bool] = ..., roles: _Optional[_Iterable[str]] = ..., disabled: _Optional[bool] = ..., if_password_hash: _Optional[str] = ...) -> None: ...
+    convert: bool
+    def __init__(self, name: _Optional[str] = ..., create: _Optional[bool] = ..., password: _Optional[str] = ..., password_hash: _Optional[str] = ..., set_roles: _Optional[bool] = ..., roles: _Optional[_Iterable[str]] = ..., disabled: _Optional[bool] = ..., if_password_hash: _Optional[str] = ..., convert: _Optional[bool] = ...) -> None: ...
 
 class AccessResponse(_message.Message):
     __slots__ = ("sentence", "token", "state", "principal", "enforced", "for_backup", "uses", "uses_minutes", "secrets", "knows_imported_users")
@@ -1225,7 +1235,7 @@ class EventsResponse(_message.Message):
     def __init__(self, node_id: _Optional[int] = ..., life: _Optional[bytes] = ..., events: _Optional[_Iterable[_Union[Event, _Mapping]]] = ..., last: _Optional[int] = ..., last_index: _Optional[int] = ..., lost: _Optional[bool] = ...) -> None: ...
 
 class Event(_message.Message):
-    __slots__ = ("kind", "time_ms", "service", "instance_id", "address", "shard", "epoch", "revision", "session_id", "changes", "reason", "fact")
+    __slots__ = ("kind", "time_ms", "service", "instance_id", "address", "shard", "epoch", "revision", "session_id", "changes", "reason", "fact", "author", "fingerprint", "application")
     KIND_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     SERVICE_FIELD_NUMBER: _ClassVar[int]
@@ -1238,6 +1248,9 @@ class Event(_message.Message):
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     FACT_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_FIELD_NUMBER: _ClassVar[int]
+    FINGERPRINT_FIELD_NUMBER: _ClassVar[int]
+    APPLICATION_FIELD_NUMBER: _ClassVar[int]
     kind: EventKind
     time_ms: int
     service: _model_pb2.ServiceKey
@@ -1250,7 +1263,10 @@ class Event(_message.Message):
     changes: _containers.RepeatedCompositeFieldContainer[EventField]
     reason: str
     fact: ClusterFact
-    def __init__(self, kind: _Optional[_Union[EventKind, str]] = ..., time_ms: _Optional[int] = ..., service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., address: _Optional[str] = ..., shard: _Optional[int] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., session_id: _Optional[bytes] = ..., changes: _Optional[_Iterable[_Union[EventField, _Mapping]]] = ..., reason: _Optional[str] = ..., fact: _Optional[_Union[ClusterFact, _Mapping]] = ...) -> None: ...
+    author: str
+    fingerprint: int
+    application: str
+    def __init__(self, kind: _Optional[_Union[EventKind, str]] = ..., time_ms: _Optional[int] = ..., service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., address: _Optional[str] = ..., shard: _Optional[int] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., session_id: _Optional[bytes] = ..., changes: _Optional[_Iterable[_Union[EventField, _Mapping]]] = ..., reason: _Optional[str] = ..., fact: _Optional[_Union[ClusterFact, _Mapping]] = ..., author: _Optional[str] = ..., fingerprint: _Optional[int] = ..., application: _Optional[str] = ...) -> None: ...
 
 class ClusterFact(_message.Message):
     __slots__ = ("kind", "nodes", "nodes_before", "shards", "names")

@@ -1,4 +1,4 @@
-"""The page of clients in the console."""
+"""The pages about clients in the console."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ from typing import TYPE_CHECKING
 
 from ssgovern.capabilities.clients.console.texts import TEXTS
 from ssgovern.capability import LazyModule
-from ssgovern.server.api.http.console.extensions import ConsoleExtension
+from ssgovern.server.api.http.console.extensions import ConsoleExtension, MenuEntry
 
 if TYPE_CHECKING:
-    import ssgovern.capabilities.clients.console.page
+    import ssgovern.capabilities.clients.console.routes
 
     here = ssgovern.capabilities.clients.console
 else:
@@ -17,9 +17,10 @@ else:
 
 CONSOLE = ConsoleExtension(
     "clients",
-    pages=lambda: here.page.add,
+    pages=lambda: here.routes.add,
     texts=TEXTS,
     package=__name__,
+    menu_entries=(MenuEntry("uses", "/uses", group="applications"),),
     menu_group="security",
     menu_rights=(("admin", "", ""),),
 )

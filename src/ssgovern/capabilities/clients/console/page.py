@@ -1,29 +1,59 @@
-"""The list of clients. It does not update itself, because every node sorts its whole table."""
+"""The list of clients, and the search for their uses.
+
+They do not update themselves, because every node goes through all its clients.
+"""
 
 from __future__ import annotations
-
-from functools import partial
 
 from starlette.responses import Response
 
 from ssgovern import limits
+from ssgovern.capabilities.clients.finding import UseSearch
 from ssgovern.capabilities.clients.listing import list_clients
 from ssgovern.server.api.http.console.calls import ConsoleCall, table_query_of
-from ssgovern.server.api.http.console.rendering import span
-from ssgovern.server.api.http.console.site import Site
+from ssgovern.server.api.http.console.rendering import part, span
+from ssgovern.server.api.http.console.site import SearchHit, Site
+
+_SEARCHED_CHARS_MIN = 3
+"""A shorter text matches most applications, and the box asks at every key."""
 
 
-def add(site: Site) -> None:
-    """Add the page to a console."""
-    site.on("GET", "/clients", partial(_page, site))
-
-
-async def _page(site: Site, call: ConsoleCall) -> Response:
+async def listing(site: Site, call: ConsoleCall) -> Response:
+    """Show the clients of the other protocols' ports."""
     if site.access is not None:
         site.access.check_somewhere(call.who, "admin")
-    listing = await list_clients(site.backend.cluster_client, limits.HTTP_FORWARD_MS / 1000.0)
+    found = await list_clients(site.backend.cluster_client, limits.HTTP_FORWARD_MS / 1000.0)
     text = table_query_of(call).q.strip()
-    groups = [each for each in listing.groups if each.matches(text)]
+    groups = [each for each in found.groups if each.matches(text)]
     shown = [(each, span(each.idle_ms)) for each in groups[: limits.CONSOLE_ROWS_MAX]]
-    values = {"listing": listing, "shown": shown, "total": len(groups), "text": text}
+    values = {"listing": found, "shown": shown, "total": len(groups), "text": text}
     return site.whole(call, "clients", "clients", values)
+
+
+async def search_for(site: Site, call: ConsoleCall) -> UseSearch:
+    """Return a search with the user's rights."""
+    session = await site.backend.cluster_client.session()
+    credential = "" if call.who is None else call.who.credential
+    return UseSearch(session, limits.CONSOLE_TIMEOUT_MS / 1000.0, credential)
+
+
+async def uses(site: Site, call: ConsoleCall) -> Response:
+    """Show what an address or an application uses."""
+    text = table_query_of(call).q.strip()
+    found = await (await search_for(site, call)).by_text(text) if text else None
+    values = {"found": found, "text": text, "most": limits.CONSOLE_PAGE}
+    return site.whole(call, "uses", "uses", values)
+
+
+async def hits(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
+    """Find addresses and applications for the search box."""
+    if len(text) < _SEARCHED_CHARS_MIN:
+        return []
+    found = await (await search_for(site, call)).by_text(text)
+    places = {
+        (each.application, "")
+        if text.casefold() in each.application.casefold()
+        else (each.address, each.application)
+        for each in found.programs
+    }
+    return [SearchHit(name, f"/uses?q={part(name)}", place) for name, place in sorted(places)]

@@ -42,5 +42,46 @@ _OWN = {
 }
 TEXTS = {
     "clients": Text("Protocol clients", "协议客户端"),
+    "uses": Text("Who uses what", "订阅与监听查询"),
+    "keywords_uses": Text("subscribers listeners address ip", "订阅者列表 监听查询 地址 IP"),
+    "uses_text": Text(
+        "Enter an IP address or an application's name to see what it registers, subscribes to and"
+        " listens to, in all namespaces. For the users of one service or item, open its page.",
+        "输入 IP 地址或应用名，查看它在所有命名空间中注册了什么、订阅了哪些服务、监听了哪些配置。"
+        "某个服务的订阅者或某个配置的监听者，请在其页面上查看。",
+    ),
+    "uses_search": Text("IP address or application", "IP 地址或应用名"),
+    "uses_registers": Text("Registers", "注册的服务"),
+    "uses_subscribes": Text("Subscribes to", "订阅的服务"),
+    "uses_listens": Text("Listens to", "监听的配置"),
+    "uses_unnamed": Text("Application not stated", "未上报应用名"),
+    "uses_guessed": Text("guessed from the address", "按地址推断"),
+    "uses_all": Text("all", "全部"),
+    "uses_none": Text(
+        "Nothing that you may read is used by this address or application.",
+        "在你有权查看的范围内，没有找到该地址或应用使用的服务和配置。",
+    ),
+    "uses_more": Text(
+        "There are too many to list all. Search for one address.",
+        "数量太多，未能全部列出。请按单个地址搜索。",
+    ),
+    "interfaces": Text("Dubbo interfaces", "Dubbo 接口"),
+    "interfaces_name": Text("Interface", "接口"),
+    "interfaces_methods": Text("Methods", "方法"),
+    "interfaces_providers": Text("Providers", "提供者"),
+    "interfaces_consumers": Text("Consumers", "消费者"),
+    "interfaces_defined": Text(
+        "These are the definitions that the application has published. Dubbo never deletes one, so"
+        " some may be from earlier releases.",
+        "以下是该应用发布过的接口定义。Dubbo 从不删除定义，因此其中可能有旧版本的接口。",
+    ),
+    "interfaces_none": Text(
+        "This application has registered and published no interface that you may read.",
+        "在你有权查看的范围内，该应用没有注册或发布任何接口。",
+    ),
+    "interfaces_some": Text(
+        "Some may be missing: there are too many, or a node did not answer.",
+        "列表可能不完整：数量太多，或有节点没有响应。",
+    ),
     **{f"clients_{name}": text for name, text in _OWN.items()},
 }

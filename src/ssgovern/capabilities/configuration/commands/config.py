@@ -62,6 +62,7 @@ from ssgovern.cli.services.drain import (
     show_subscribers,
 )
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
+from ssgovern.sdk.client.operating.applications import applications_of
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.documents import audience_to_wire
 from ssgovern.sdk.configuration.drafts import about_item
@@ -297,7 +298,8 @@ async def publish(
 async def followers(target: Target, name: str) -> int:
     """Show which programs follow an item, and the version that each uses or rejected."""
     async with connected(target) as registry:
-        found = await registry.configuration.followers(name, group=target.group_name)
+        items = registry.capability("config")
+        found = await applications_of(registry, items.topic(items.key(name, target.group_name)))
     warn_of_nacos_names(target)
     return show_subscribers(target, "item", name, found)
 

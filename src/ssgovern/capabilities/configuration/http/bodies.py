@@ -124,6 +124,7 @@ class ConfigFollower(Body):
 
     session_id: str
     client_name: str
+    is_name_guessed: bool = Field(description="it is named after the only program at its address")
     address: str
     version: int | None = Field(description="the version in use; null: none, or not reported")
     rejection: str | None = Field(description="why it rejected the newest version, if it did")

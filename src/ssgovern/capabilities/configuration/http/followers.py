@@ -27,10 +27,7 @@ async def followers_of(
 
     Followers that rejected a version are listed first, then those on the least common versions.
     """
-    configuration = await stored.configuration(key.namespace)
-    found = await configuration.followers(
-        key.service, group=key.group, timeout=limits.HTTP_FORWARD_MS / 1000.0
-    )
+    found = await stored.listeners(key, limits.HTTP_FORWARD_MS / 1000.0)
     counts = Counter(each.version for each in found.subscribers)
     ordered = sorted(
         found.subscribers,
@@ -47,6 +44,7 @@ async def followers_of(
             bodies.ConfigFollower(
                 session_id=each.session_id,
                 client_name=each.client_name,
+                is_name_guessed=each.is_name_guessed,
                 address=each.address,
                 version=each.version or None,
                 rejection=each.rejection or None,

@@ -37,7 +37,8 @@ class SystemChange(TelemetryBody):
     id: str = Field(description="the same in every answer")
     time_ms: int
     kind: str = Field(
-        description="deployment, configuration, rule, switch, operator, or a capability's own"
+        description="deployment, stop, crash, return, configuration, rule, switch, operator, or a"
+        " capability's own"
     )
     namespace: str
     group: str = DEFAULT_GROUP

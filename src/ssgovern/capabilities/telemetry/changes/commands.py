@@ -33,7 +33,7 @@ Examples:
 @click.option("--limit", type=int, default=100, show_default=True, help="Maximum number listed.")
 @client_command
 async def changes(target: Target, /, **fields: object) -> None:
-    """List deployments, configuration, rules, switches and operators' actions, newest first.
+    """List deployments, crashes, configuration, rules and operators' actions, newest first.
 
     Each has the command that undoes it. The list covers all groups.
     """

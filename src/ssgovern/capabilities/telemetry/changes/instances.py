@@ -1,4 +1,4 @@
-"""Finds deployments and operators' actions, in the registry's events and the counted calls.
+"""Finds deployments, stops and operators' actions, in the registry's events and the counted calls.
 
 The registry knows when a version's instances started, even if the same version ran before. The
 calls also cover services that are not registered, and events that the nodes no longer remember.
@@ -9,7 +9,6 @@ from __future__ import annotations
 import math
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import replace
 from functools import partial
 from itertools import groupby
 from types import MappingProxyType
@@ -27,6 +26,7 @@ from ssgovern.capabilities.telemetry.changes.bodies import (
     SystemChanges,
     command_line,
 )
+from ssgovern.capabilities.telemetry.changes.lives import AWAY_MS_MAX, KINDS, InstanceLives, Turn
 from ssgovern.capabilities.telemetry.changes.versions import (
     VersionMove,
     VersionStep,
@@ -37,6 +37,7 @@ from ssgovern.capabilities.telemetry.changes.versions import (
 from ssgovern.capabilities.telemetry.queries import CallSeriesQuery, TelemetryQuery, TopologyQuery
 from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.model.copies import home_site
+from ssgovern.model.instance import DUBBO_PREFIXES
 from ssgovern.sdk.client.operating.observed import Event, EventFilter, EventKind
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.console.rendering import service_url
@@ -44,7 +45,6 @@ from ssgovern.server.api.http.console.rendering import service_url
 Pair = tuple[str, str]
 AskTelemetry = Callable[[TelemetryQuery[Any]], Awaitable[Any]]
 
-_STARTS = (EventKind.REGISTERED, EventKind.REPLACED)
 _ACTIONS = (EventKind.UPDATED, EventKind.UNHEALTHY, EventKind.OUT_OF_SERVICE, EventKind.IN_SERVICE)
 """Nodes find these four kinds together faster than any three of them."""
 _LOOKED_BACK_MS = 3_600_000
@@ -57,61 +57,50 @@ _SAME_ACTION_MS = 10_000
 _NAMED_MAX = 3
 _COMMANDS_MAX = 10
 _EDGES_MAX = 2_000
-_INTERFACES = ("providers:", "consumers:")
-"""Dubbo registers a service with such a name for each interface of an application."""
-
-
-class _StartTimes:
-    """Tells starts from reconnections, after which a port's client registers its instance again."""
-
-    def __init__(self) -> None:
-        self._started_ms: dict[tuple[ServiceKey | None, str], int] = {}
-        self._reconnected = set[tuple[ServiceKey | None, str]]()
-
-    def add_older(self, registrations: Sequence[Event]) -> list[Event]:
-        """Add the next older page of events, and return its starts, newest first."""
-        starts = []
-        for event in reversed(registrations):
-            name = event.key, event.instance_id
-            # Only the port's own document differs, since it names the connection.
-            if [each.name for each in event.changes] == ["foreign"]:
-                self._reconnected.add(name)
-            else:
-                self._started_ms.setdefault(name, event.time_ms)
-                starts.append(event)
-        return starts
-
-    def corrected(self, key: ServiceKey, instances: Sequence[Instance]) -> list[Instance]:
-        """Give each reconnected instance the time of its start, or one before every range."""
-        return [
-            replace(each, registered_at_ms=self._started_ms.get((key, each.id), -1))
-            if (key, each.id) in self._reconnected
-            else each
-            for each in instances
-        ]
+_TURNS: dict[Turn, tuple[str, Text]] = {
+    "stop": ("stop", Text("deregistered in order", "已正常注销")),
+    "crash": (
+        "crash",
+        Text(
+            "vanished without deregistering: it crashed, or lost its connection",
+            "未注销就失联了：进程崩溃或连接中断",
+        ),
+    ),
+    "return": (
+        "return",
+        Text("came back with the same version and metadata", "已恢复，版本和元数据未变"),
+    ),
+    "out": ("operator", Text("was taken out by its own program", "被其程序自行下线")),
+    "in": ("operator", Text("was put back by its own program", "被其程序自行上线")),
+}
+"""The kind and the phrase of each turn."""
 
 
 async def from_registry(
     cluster_client: ClusterClient, scope: ChangeScope, limit: int, reach: Reach | None
 ) -> SystemChanges:
-    """Return the operators' actions, and the latest starts of versions that still run."""
+    """Return operators' actions, stops, and the latest starts of versions that still run."""
     registry = await cluster_client.registry(scope.namespace)
     text = scope.services[0] if len(scope.services) == 1 else ""
     missing: list[str] = []
 
-    async def events(kinds: tuple[EventKind, ...], until_ms: int) -> tuple[list[Event], int]:
+    async def events(
+        kinds: tuple[EventKind, ...], since_ms: int, until_ms: int
+    ) -> tuple[list[Event], int]:
         """Return a page of events, and the `until_ms` of the next older page or 0."""
-        wanted = EventFilter(kinds, text, scope.since_ms, until_ms)
+        wanted = EventFilter(kinds, text, since_ms, until_ms)
         page = await cluster_client.events_of(scope.namespace, wanted, limits.CHANGES_WAIT_MS)
         missing.extend(why for _, why in page.failed)
-        own = [e for e in page.events if e.key and scope.covers(e.key.service, e.time_ms)]
+        own = [e for e in page.events if e.key and scope.covers(e.key.service, scope.since_ms)]
         is_full = len(page.events) == node_limits.EVENTS_PAGE_MAX
+        is_full = is_full and page.events[0].time_ms >= scope.since_ms
         return own, min(page.events[0].time_ms + 1, until_ms - 1) if is_full else 0
 
     deployments: dict[ServiceKey, list[SystemChange]] = {}
     sites: dict[str, str] = {}
     seen: dict[ServiceKey, list[Instance]] = {}
-    times = _StartTimes()
+    story: dict[Event, None] = {}
+    lives = InstanceLives(())
 
     async def look_up(key: ServiceKey) -> list[Instance]:
         instances = await registry.get(key.service, group=key.group)
@@ -120,25 +109,28 @@ async def from_registry(
 
     until_ms, is_cut = scope.until_ms, False
     for _ in range(node_limits.EVENTS_MAX // node_limits.EVENTS_PAGE_MAX):
-        registrations, until_ms = await events(_STARTS, until_ms)
-        starts = times.add_older(registrations)
+        older, until_ms = await events(KINDS, max(scope.since_ms - AWAY_MS_MAX, 0), until_ms)
+        story = dict.fromkeys(older) | story
+        lives = InstanceLives(story)
+        starts = [each for each in reversed(lives.starts) if each.time_ms >= scope.since_ms]
         for key in (each.key for each in starts if each.key and each.key not in seen):
             if is_cut := len(deployments) > limit or len(seen) >= limits.CHANGES_LOOK_UPS_MAX:
                 break
             if reach is None or reach.matches(key):
                 seen[key] = await look_up(key)
-                _add_starts(deployments, key, times.corrected(key, seen[key]), scope)
+                _add_starts(deployments, key, lives.corrected(key, seen[key]), scope)
         if is_cut or until_ms <= 0:
             break
     # An older page may have corrected the times of a service that was already looked up.
     deployments.clear()
     for key, instances in seen.items():
-        _add_starts(deployments, key, times.corrected(key, instances), scope)
-    actions, older_ms = await events(_ACTIONS, scope.until_ms)
+        _add_starts(deployments, key, lives.corrected(key, instances), scope)
+    actions, older_ms = await events(_ACTIONS, scope.since_ms, scope.until_ms)
     for key in dict.fromkeys(e.key for e in actions if e.key and e.instance_id.startswith("copy-")):
         await look_up(key)
     found = [each for some in deployments.values() for each in some]
     found += operators_actions(actions, sites)
+    found += instance_turns(lives.turns, scope)
     return SystemChanges(changes=found, more=is_cut or bool(until_ms or older_ms), missing=missing)
 
 
@@ -149,7 +141,7 @@ def _add_starts(
     scope: ChangeScope,
 ) -> None:
     """Add a service's deployments. A Dubbo application gets one for all of its interfaces."""
-    is_interface = key.service.startswith(_INTERFACES) and not scope.services
+    is_interface = key.service.startswith(DUBBO_PREFIXES) and not scope.services
     owners: dict[str, list[Instance]] = {}
     for each in instances:
         application = each.metadata.get("application") if is_interface else ""
@@ -176,6 +168,57 @@ def started_versions(key: ServiceKey, instances: Sequence[Instance]) -> Iterator
         yield _deployment("start", key, version, started_ms, command)
 
 
+def instance_turns(
+    turns: Iterable[tuple[Turn, Event]], scope: ChangeScope
+) -> Iterator[SystemChange]:
+    """Yield one change for the instances of an application with the same turn in a minute."""
+    alike: dict[tuple[ServiceKey, Turn, str], list[list[Event]]] = {}
+    for turn, event in turns:
+        key = event.key
+        # A link removes its copies of another site's instances, which have not stopped.
+        if key is None or event.time_ms < scope.since_ms or event.instance_id.startswith("copy-"):
+            continue
+        if event.application and not scope.services:
+            if not key.service.startswith("providers:"):
+                continue
+            key = key._replace(service=event.application)
+        runs = alike.setdefault((key, turn, event.author), [])
+        if not runs or event.time_ms - runs[-1][0].time_ms > _SAME_START_MS:
+            runs.append([])
+        runs[-1].append(event)
+    for (key, turn, _), runs in alike.items():
+        kind, phrase = _TURNS[turn]
+        for run in runs:
+            named = _listed([each.address for each in run])
+            yield _change_of(
+                run[0], key, kind, Text(f"{named} {phrase.en}", f"{named} {phrase.zh}")
+            )
+
+
+def _listed(names: Sequence[str]) -> str:
+    names = list(dict.fromkeys(names))
+    more = f" +{len(names) - _NAMED_MAX}" if names[_NAMED_MAX:] else ""
+    return ", ".join(names[:_NAMED_MAX]) + more
+
+
+def _change_of(
+    event: Event, key: ServiceKey, kind: str, text: Text, undo_command: str = ""
+) -> SystemChange:
+    return SystemChange(
+        id=f"{kind}:{key}#{event.position.epoch}.{event.position.revision}",
+        time_ms=event.time_ms,
+        kind=kind,
+        namespace=key.namespace,
+        group=key.group,
+        service=key.service,
+        text=text.en,
+        text_zh=text.zh,
+        author=event.author,
+        path=service_url(key),
+        undo_command=undo_command,
+    )
+
+
 def operators_actions(
     events: Iterable[Event], sites: Mapping[str, str] = MappingProxyType({})
 ) -> Iterator[SystemChange]:
@@ -193,26 +236,16 @@ def operators_actions(
             return Text(f"failed back from site {site}", f"已从站点 {site} 切回"), ""
         return _action(event)
 
-    for (key, action, _), alike in groupby(
-        events, lambda each: (each.key, action_of(each), each.time_ms // _SAME_ACTION_MS)
+    for (key, action, *_), alike in groupby(
+        events, lambda e: (e.key, action_of(e), e.author, e.time_ms // _SAME_ACTION_MS)
     ):
         if key is None or action is None:
             continue
         (first, *rest), (phrase, undo) = alike, action
         ids = list(dict.fromkeys(each.instance_id for each in (first, *rest)))
-        named = ", ".join(ids[:_NAMED_MAX]) + f" +{len(ids) - _NAMED_MAX}" * (len(ids) > _NAMED_MAX)
-        yield SystemChange(
-            id=f"operator:{key}#{first.position.epoch}.{first.position.revision}",
-            time_ms=first.time_ms,
-            kind="operator",
-            namespace=key.namespace,
-            group=key.group,
-            service=key.service,
-            text=f"{named} {phrase.en}" if undo else phrase.en,
-            text_zh=f"{named} {phrase.zh}" if undo else phrase.zh,
-            path=service_url(key),
-            undo_command=_updates(key, ids, undo) if undo else "",
-        )
+        if undo:
+            phrase = Text(f"{_listed(ids)} {phrase.en}", f"{_listed(ids)} {phrase.zh}")
+        yield _change_of(first, key, "operator", phrase, _updates(key, ids, undo) if undo else "")
 
 
 def _action(event: Event) -> tuple[Text, str] | None:

@@ -24,6 +24,7 @@ from ssgovern.capabilities.telemetry.changes.bodies import (
 from ssgovern.capability import Capability
 from ssgovern.components import with_component
 from ssgovern.model import SHARDS, ServiceKey, ShardId
+from ssgovern.model.namespaces import NAMESPACES_GROUP
 from ssgovern.model.topics import SCHEMA, split_group
 from ssgovern.sdk.rules.language.items import NAMESPACE_WIDE, DocumentName
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE
@@ -61,6 +62,7 @@ async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChang
     ]
     items.sort(key=lambda each: -each.published_at_ms)
     hiding = [source.hides for _, source in with_component(Capability, lambda each: each.changes)]
+    hiding += _is_written_by_dubbo, lambda key, _version: key.group == NAMESPACES_GROUP
     versions = _versions_since(items, scan.since_ms)
     found = []
     for count, (item, version) in enumerate(islice(versions, limits.CHANGES_VERSIONS_MAX)):
@@ -77,6 +79,13 @@ async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChang
             await asyncio.sleep(0)
     more = len(found) > scan.limit or next(versions, None) is not None
     return SystemChanges(changes=changes, more=more)
+
+
+def _is_written_by_dubbo(key: ServiceKey, _version: pb.ConfigVersion) -> bool:
+    """Dubbo publishes its interfaces at every start, which the list has as a deployment."""
+    if key.group == "dubbo":
+        return ":provider:" in key.service or ":consumer:" in key.service
+    return key.group in ("mapping", "dubbo2-mapping", "dubbo-metadata")
 
 
 def _versions_since(

@@ -82,5 +82,6 @@ def likeliest(
             key = each.group, each.service, kind, each.item
             if key not in latest or latest[key].verdict == each.kind == "rollout":
                 latest[key] = each
-    ranks = {"worse": 0, "no-worse": 2}
-    return sorted(latest.values(), key=lambda each: ranks.get(each.verdict, 1))[:_LIKELY_MAX]
+    # A crash is often the effect of another change, and every deployment brings stops.
+    ranks = {"worse": 0, "crash": 2, "no-worse": 3, "stop": 4, "return": 4}
+    return sorted(latest.values(), key=lambda e: ranks.get(e.verdict or e.kind, 1))[:_LIKELY_MAX]

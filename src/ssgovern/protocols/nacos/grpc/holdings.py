@@ -23,6 +23,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.model.instance import application_of
 from ssgovern.protocols.nacos import document, limits
 from ssgovern.protocols.nacos.fields import Fields
 from ssgovern.protocols.nacos.grpc.session import NacosSession
@@ -81,6 +82,8 @@ class NacosHoldings:
         instances = _instances_of(wanted, session.id)
         if not session.is_open:
             return
+        for each in instances.values():
+            session.client = session.client.named(application_of(key.service, each.metadata))
         holder = self._holders.get(session)
         if holder is None:
             holder = self._holders[session] = _Holder(self._context, session)
@@ -200,7 +203,8 @@ class _Holder:
 
     async def _remove(self, key: ServiceKey, instance_id: str) -> None:
         published, name = self.services[key], LeaseName(key, instance_id, self._session.id)
-        await self._writer.deregister(published.caller, name)
+        is_lost = not (self._session.is_open or self._session.has_left)
+        await self._writer.deregister(published.caller, name, is_lost=is_lost)
         del published.instances[instance_id]
         self._count -= 1
 

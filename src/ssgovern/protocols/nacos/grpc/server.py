@@ -393,9 +393,14 @@ class GrpcConnection(TcpConnection):
             seen = SeenClient(caller, self.is_tls, *self._stated)
         elif seen.caller != caller:
             seen = seen._replace(caller=caller)
-        if not seen.application and payload.type in ("InstanceRequest", "BatchInstanceRequest"):
-            name = application_of("", payload.body.text("serviceName"))
-            seen = seen._replace(application=name).shortened()
+        if not seen.application:
+            # A naming client states its application only in the headers of its requests.
+            is_owner = payload.type in ("InstanceRequest", "BatchInstanceRequest")
+            service = payload.body.text("serviceName") if is_owner else ""
+            if name := application_of(payload.headers.get("app", ""), service):
+                seen = seen._replace(application=name).shortened()
+                if self.session is not None:
+                    self.session.client = self.session.client.named(name)
         self.seen = seen
 
     def _respond(self, call: GrpcCall, response: bytes) -> None:
@@ -408,6 +413,8 @@ class GrpcConnection(TcpConnection):
             return
         self._stream = call
         if message is None:
+            if self.session is not None:
+                self.session.has_left = not call.is_reset
             self.close()
             return
         payload = read_payload(message)

@@ -62,6 +62,8 @@ class NacosSession:
         self.client = client
         self.attention = Attention()
         self.is_open = True
+        self.has_left = False
+        """Whether the client has ended its stream in order, as it does when it shuts down."""
         self.was_sent_away = False
         """Whether the node has told the client to reconnect, for lack of room."""
         self.keeps_lease = False

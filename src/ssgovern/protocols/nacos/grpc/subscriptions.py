@@ -30,7 +30,8 @@ from ssgovern.protocols.nacos.shared import NacosParts
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX
 from ssgovern.server.api.foreign.http import json_bytes
-from ssgovern.server.api.foreign.topic_cache import CachedServices, restoring_error
+from ssgovern.server.api.foreign.port_clients import PortReader
+from ssgovern.server.api.foreign.topic_cache import CachedServices, ItemCopy, restoring_error
 from ssgovern.wire.pb import applied_pb2
 
 _logger = logging.getLogger("ssgovern.nacos")
@@ -221,8 +222,23 @@ class NacosSubscriptions:
         selections = (each for name, each in self._selected.items() if name.service.key == key)
         for client in (session.client for each in selections for session in each.sessions):
             yield applied_pb2.ServiceSubscriber(
-                session_id=client.id, client_name=client.name, address=client.address, port="nacos"
+                session_id=client.id,
+                client_name=client.name,
+                address=client.address,
+                stated_address=client.stated_address,
+                port="nacos",
             )
+
+    def readers(self) -> Iterator[PortReader]:
+        """Yield the clients that subscribe or listen to anything."""
+        for session in dict.fromkeys((*self._services, *self._items)):
+            client = session.client = self._stored.followers.named(session.client)
+            topics = partial(self._topics_of, session)
+            yield PortReader(client.application, client.address, client.stated_address, topics)
+
+    def _topics_of(self, session: NacosSession) -> list[ServiceKey]:
+        items = (ItemCopy.topic(each.key) for each in self._items.get(session, ()))
+        return [*(each.service.key for each in self._services.get(session, ())), *items]
 
     def _make_due(self, selection: ServiceSelection, *_change: object) -> None:
         self._due[selection] = None

@@ -205,7 +205,10 @@ async def subscribers(call: NacosCall) -> Response:
     if found.unanswered:
         raise UnavailableError(f"node {found.unanswered[0]} did not list its subscribers")
     # As in Nacos, clients with the same address and application count as one.
-    clients = dict.fromkeys((each.address, app_in(each.client_name)) for each in found.subscribers)
+    clients = dict.fromkeys(
+        (each.stated_address or each.address, app_in(each.client_name))
+        for each in found.subscribers
+    )
     rows = [
         {
             "addrStr": address,

@@ -26,6 +26,7 @@ from ssgovern.protocols.nacos.items import (
 from ssgovern.protocols.nacos.listening import changed_items, open_readable
 from ssgovern.protocols.nacos.names import NacosNames, SpelledKey
 from ssgovern.server.api.foreign.http import TEXT, Response, text_response
+from ssgovern.server.api.foreign.topic_cache import ItemCopy
 
 _WORD, _LINE = "\x02", "\x01"
 _EARLY_MS = 500
@@ -175,6 +176,7 @@ async def listen(call: NacosCall) -> Response:
 
     try:
         excess = await open_readable(parts.items, caller, client, known, add)
+        call.request.topics = [ItemCopy.topic(each.key) for each in opened]
         changed = await compare(opened)
         if excess is not None and not changed:
             # The client polls again, at its next node. Each poll reports the other items' changes.

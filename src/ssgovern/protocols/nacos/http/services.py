@@ -144,6 +144,8 @@ async def instances(call: NacosCall) -> Response:
         fields.text("clusters", "clusterName"),
         healthy_only=fields.flag("healthyOnly", default=False),
     )
+    call.parts.context.check_read(call.caller, selection.service.key)
+    call.request.topics = (selection.service.key,)
     if call.version == 3:
         threshold = await naming.threshold(call.caller, selection.service.key)
         copy = await naming.copy_of(call.caller, selection.service.key)

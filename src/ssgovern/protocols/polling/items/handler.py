@@ -21,7 +21,7 @@ from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints.watching import seconds_of
-from ssgovern.server.api.http.request import ApiRequest
+from ssgovern.server.api.http.request import ApiRequest, address_of
 from ssgovern.server.service.fitness import Dismissals
 
 
@@ -49,7 +49,8 @@ async def follow(context: ApiContext, request: ApiRequest) -> Answer:
 
     def create() -> ItemStandIn:
         name = program.name.encode()[: limits.CLIENT_NAME_BYTES_MAX].decode(errors="ignore")
-        registry = context.backend.cluster_client.separate(key.namespace, name)
+        address = address_of(request.scope, program.host)
+        registry = context.backend.cluster_client.separate(key.namespace, name, address)
         return ItemStandIn(registry, program, asked)
 
     wait_s, wakeup = seconds_of(query.wait or "0"), asyncio.Event()

@@ -93,7 +93,7 @@ class ClientSession:
         self._holdings = holdings
         secret = runtime.random_bytes(16)
         self._session_id = session_id_of(secret)
-        hello = native_pb2.HelloRequest(
+        hello = self.hello = native_pb2.HelloRequest(
             version_min=PROTOCOL_VERSION_MIN,
             version_max=PROTOCOL_VERSION_MAX,
             role=native_pb2.ROLE_CLIENT,

@@ -70,7 +70,12 @@ def queried_nodes(session: ClientSession) -> list[NodeId]:
 
 
 async def subscribers_of(
-    session: ClientSession, key: ServiceKey, deadline: float, *, of_ports: bool = False
+    session: ClientSession,
+    key: ServiceKey,
+    deadline: float,
+    *,
+    of_ports: bool = False,
+    with_readers: bool = False,
 ) -> ServiceSubscribers:
     """Return the subscribers of a topic on all nodes. Raises if no node responds."""
     rows: list[Subscriber] = []
@@ -78,7 +83,9 @@ async def subscribers_of(
     ports: set[str] = set()
 
     async def read_pages(node: NodeId) -> None:
-        request = applied_pb2.SubscribersRequest(service=key_to_wire(key), of_ports=of_ports)
+        request = applied_pb2.SubscribersRequest(
+            service=key_to_wire(key), of_ports=of_ports, with_readers=with_readers
+        )
         while True:
             until = min(deadline, asyncio.get_running_loop().time() + ANSWER_S)
             page = await session.ask(

@@ -84,6 +84,12 @@ class Event:
     changes: tuple[FieldChange, ...] = ()
     reason: str = ""
     fact: ClusterFact = ClusterFact()
+    author: str = ""
+    """The user or token of an operator's change; empty if it is not known."""
+    fingerprint: int = 0
+    """Equal for registrations with the same version and metadata; 0 if it is not known."""
+    application: str = ""
+    """The instance's application, if its service is one of Dubbo's interfaces."""
 
     @property
     def is_cluster(self) -> bool:
@@ -207,6 +213,9 @@ def event_of(message: native_pb2.Event) -> Event:
         tuple(FieldChange(each.name, each.before, each.after) for each in message.changes),
         message.reason,
         _fact_of(message.fact) if message.HasField("fact") else ClusterFact(),
+        message.author,
+        message.fingerprint,
+        message.application,
     )
 
 

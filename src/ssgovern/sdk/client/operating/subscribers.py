@@ -41,6 +41,10 @@ class Subscriber:
     """The client's part in enforcing rules; empty if the client or its node is too old to say."""
     port: str = ""
     """The other registry whose port the client uses, such as `nacos`; empty for a native client."""
+    stated_address: str = ""
+    """The address that the client states, which differs from `address` behind a load balancer."""
+    is_name_guessed: bool = False
+    """Whether the client names no application, and is named after the only one at its address."""
 
     @property
     def service(self) -> str:
@@ -149,6 +153,7 @@ def subscriber_from_wire(row: applied_pb2.ServiceSubscriber, node_id: int) -> Su
         warning=row.warning,
         roles=tuple(row.roles.split()),
         port=row.port,
+        stated_address=row.stated_address,
     )
 
 

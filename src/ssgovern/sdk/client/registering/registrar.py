@@ -259,13 +259,16 @@ class Registrar:
             self._on_changed(response.before, response.instance)
         return response
 
-    async def deregister(self, target: InstanceRef) -> native_pb2.DeregisterResponse:
+    async def deregister(
+        self, target: InstanceRef, *, is_lost: bool = False
+    ) -> native_pb2.DeregisterResponse:
         """Remove an instance, if it exists. Raises NotOwnerError or RevisionConflictError."""
         request = native_pb2.DeregisterRequest(
             instance_id=target.id,
             any_owner=target.lease is None,
             if_revision=target.revision,
             tell_before=True,
+            is_lost=is_lost,
         )
         if target.lease is not None:
             target.lease.to_wire(request.lease)

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, TypeAlias
 from urllib.parse import parse_qsl, unquote
@@ -28,6 +28,7 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
 )
+from ssgovern.model import ServiceKey
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.port_clients import PortClients, SeenClient
 from ssgovern.server.api.http.cancellation import ListenerLeft, Listeners
@@ -134,7 +135,7 @@ class Request:
     __slots__ = (
         *("_port", "_receive", "_scope"),
         *("address", "body", "headers", "is_answered", "method", "pairs", "path", "query"),
-        *("application", "caller", "is_sent_away", "raw_path", "stated_address"),
+        *("application", "caller", "is_sent_away", "raw_path", "stated_address", "topics"),
     )
 
     def __init__(self, port: ForeignApp, scope: Scope, receive: Receive) -> None:
@@ -156,6 +157,8 @@ class Request:
         """A handler sets this, so that `ss-govern clients` lists the client."""
         self.application = self.stated_address = ""
         """What the client states about itself, for that list."""
+        self.topics: Collection[ServiceKey] = ()
+        """A handler sets this after checking the rights, to list the client as their user."""
         self.is_sent_away = False
         self.is_answered = False
         """Whether `answer_together` has responded; if so, the handler's response is dropped."""
@@ -164,6 +167,12 @@ class Request:
     def is_tls(self) -> bool:
         """Whether the connection to this node uses TLS. No header changes this."""
         return bool(self._scope["scheme"] == "https")
+
+    def note_read(self, wait_ms: int = 0) -> None:
+        """List the client as a user of `topics`, also during a wait."""
+        if self.topics:
+            client = self.application, self.address, self.stated_address
+            self._port.clients.note_read(client, self.topics, wait_ms)
 
     def waiting(self, time_ms: int, check: Callable[[], None]) -> AbstractAsyncContextManager[None]:
         """Return a context manager in which a handler may wait for up to `time_ms`.
@@ -183,6 +192,7 @@ class Request:
             check()
 
         self._port.check_running()
+        self.note_read(time_ms)
         return self._port.listeners.listening(check_all, self._receive)
 
 
@@ -328,7 +338,7 @@ class ForeignApp:
         self._dialect = dialect
         self._access = access
         self._audit = audit
-        self._clients = clients
+        self.clients = clients
         self.count = count
         self._is_stopping = False
         self.outside = outside
@@ -402,7 +412,8 @@ class ForeignApp:
             if request.caller is not None:
                 agent = request.headers.get("user-agent", "")
                 stated = request.application, request.stated_address
-                self._clients.note(SeenClient(request.caller, request.is_tls, agent, *stated))
+                self.clients.note(SeenClient(request.caller, request.is_tls, agent, *stated))
+                request.note_read()
 
     def _check_browser(self, headers: Mapping[str, str]) -> None:
         """Reject requests from web pages: these protocols accept forms and have no CSRF tokens."""

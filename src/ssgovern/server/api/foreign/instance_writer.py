@@ -165,13 +165,15 @@ class InstanceWriter:
         self._cache.note_write(key, instance.revision)
         return instance
 
-    async def deregister(self, caller: Caller, name: LeaseName, *, as_owner: bool = False) -> bool:
+    async def deregister(
+        self, caller: Caller, name: LeaseName, *, as_owner: bool = False, is_lost: bool = False
+    ) -> bool:
         """Remove an instance; return whether it existed.
 
         If `name` has no holder and the caller has the right `write`, the caller acts as an
         operator: the instance and its operator overrides are removed, regardless of who owns the
         instance. Other registries behave the same way. With `as_owner` the overrides stay, and
-        another owner's instance raises NotOwnerError.
+        another owner's instance raises NotOwnerError. `is_lost` means that the client has vanished.
         """
         may_write = self._access.allows(caller.principal, DEREGISTER.right, name.key)
         permit = self._admit(DEREGISTER, caller, name, as_owner=not may_write)
@@ -181,7 +183,7 @@ class InstanceWriter:
         is_named = caller.principal is not None and caller.principal.credential != INTERNAL
         try:
             with permit if as_operator else nullcontext():
-                response = await self._registrar.deregister(target)
+                response = await self._registrar.deregister(target, is_lost=is_lost)
                 is_foreign = self.document_of(response.before) is None
                 permit.has_effect = response.removed and (is_named or is_foreign)
                 permit.changes = partial(changes_between, response.before, None)

@@ -1,4 +1,4 @@
-"""The clients that one protocol's ports serve on this node, for `ss-govern clients`.
+"""The clients that one protocol's ports serve on this node, and what they follow.
 
 Invariants: a request costs one update of a dictionary; the table and its texts are bounded; what a
 client states about itself is only ever displayed.
@@ -6,16 +6,23 @@ client states about itself is only ever displayed.
 
 from __future__ import annotations
 
+import hashlib
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
 from typing import NamedTuple
 
 from ssgovern import limits
+from ssgovern.model import ServiceKey
+from ssgovern.model.session import SESSION_ID_BYTES
+from ssgovern.model.topics import under
 from ssgovern.server.api.foreign import tickets
 from ssgovern.server.api.foreign.callers import Caller
+from ssgovern.wire.pb import applied_pb2
 
 _CHARS_MAX = limits.PORT_CLIENT_CHARS_MAX
+_TITLES = {"dns": "DNS", "zookeeper": "ZooKeeper", "spring-config": "Spring"}
 
 
 class SeenClient(NamedTuple):
@@ -36,19 +43,89 @@ class SeenClient(NamedTuple):
         return SeenClient(caller, is_tls, *texts)
 
 
+class PortReader(NamedTuple):
+    """A client that follows services or items."""
+
+    application: str
+    address: str
+    stated_address: str
+    topics: Callable[[], Collection[ServiceKey]]
+    """Returns its topics; `under` stands for all those with a prefix."""
+    connection_id: str = ""
+
+
+def client_id(connection_id: str, address: str, application: str) -> bytes:
+    """Return a listed client's id. One that polls has no `connection_id`."""
+    text = f"{connection_id} {address} {application}".encode(errors="replace")
+    return hashlib.sha256(text).digest()[:SESSION_ID_BYTES]
+
+
 class PortClients:
     """An HTTP client is listed for a while after each request, and a connection while it lasts."""
 
     def __init__(self, now_s: Callable[[], float]) -> None:
         self.connected: list[Callable[[], Iterable[SeenClient]]] = []
         """Each TCP port adds the clients of its connections."""
+        self.watchers: Callable[[], Iterable[PortReader]] = tuple
+        """A TCP port sets this to list the connections that watch topics."""
+        self.subscribers: Callable[[], Iterable[PortReader]] = tuple
+        """Like `watchers`, for a port that also lists these connections by topic itself."""
         self._now_s = now_s
+        self._reads: OrderedDict[tuple[str, str, str], dict[ServiceKey, float]] = OrderedDict()
+        """Until when each polling client is listed for each topic; least recent client first."""
+        self._read_count = 0
+        self._lacks_reads_until_s = -math.inf
         self._requests = _RecentClients(limits.PORT_CLIENT_KEPT_MS)
         self._logins = _RecentClients(tickets.LIFE_MS)
 
     def note(self, client: SeenClient) -> None:
         """Record a request."""
         self._requests.note(client.shortened(), self._now_s())
+
+    def note_read(
+        self, client: tuple[str, str, str], topics: Iterable[ServiceKey], wait_ms: int = 0
+    ) -> None:
+        """Record a poll. `client` is an application, an address and a stated address."""
+        application, address, stated = client
+        client = application[:_CHARS_MAX], address, stated[:_CHARS_MAX]
+        known = self._reads.setdefault(client, {})
+        self._reads.move_to_end(client)
+        self._read_count -= len(known)
+        until_s = self._now_s() + (wait_ms + limits.PORT_READ_KEPT_MS) / 1000.0
+        known.update(dict.fromkeys(topics, until_s))
+        self._read_count += len(known)
+        while (
+            self._read_count > limits.PORT_READS_MAX or len(self._reads) > limits.PORT_CLIENTS_MAX
+        ):
+            _, dropped = self._reads.popitem(last=False)
+            self._read_count -= len(dropped)
+            self._lacks_reads_until_s = max(self._lacks_reads_until_s, *dropped.values())
+
+    def all_readers(self) -> Iterator[PortReader]:
+        """Yield every client that follows something. Do not await while iterating."""
+        yield from self.subscribers()
+        yield from self.watchers()
+        for client, known in self._reads.items():
+            yield PortReader(*client, partial(_unexpired, known, self._now_s()))
+
+    def readers_of(self, topic: ServiceKey, port: str) -> Iterator[applied_pb2.ServiceSubscriber]:
+        """Yield the clients that poll or watch a topic."""
+        prefixes = (topic.service[:end] for end in range(len(topic.service) + 1))
+        covering = {topic, *(under(topic._replace(service=each)) for each in prefixes)}
+        found = [each for each in self.watchers() if not covering.isdisjoint(each.topics())]
+        now_s, title = self._now_s(), _TITLES.get(port, port.title())
+        for client, known in self._reads.items():
+            if any(known[each] > now_s for each in covering.intersection(known)):
+                found.append(PortReader(*client, tuple))
+        for application, address, stated, _, connection_id in found:
+            name = "".join(filter(str.isprintable, application))
+            yield applied_pb2.ServiceSubscriber(
+                session_id=client_id(connection_id or stated, address, application),
+                client_name=f"{name} ({title})" if name else f"{title} client",
+                address=address,
+                stated_address=stated,
+                port=port,
+            )
 
     def note_plain_login(self, caller: Caller) -> None:
         """List a login without TLS until its ticket ends, because only then is it repeated.
@@ -60,7 +137,8 @@ class PortClients:
     @property
     def is_complete(self) -> bool:
         """Whether the table has had room for all clients that should be listed."""
-        return self._now_s() > max(self._requests.lacking_until_s, self._logins.lacking_until_s)
+        lacking = self._requests.lacking_until_s, self._logins.lacking_until_s
+        return self._now_s() > max(*lacking, self._lacks_reads_until_s)
 
     def listed(self) -> Iterator[tuple[SeenClient, int]]:
         """Yield each client with the milliseconds since its last request; 0 if it is connected."""
@@ -69,6 +147,10 @@ class PortClients:
             yield from ((each.shortened(), 0) for each in source())
         yield from self._requests.listed(now_s)
         yield from self._logins.listed(now_s)
+
+
+def _unexpired(until_s: dict[ServiceKey, float], now_s: float) -> list[ServiceKey]:
+    return [topic for topic, each_s in until_s.items() if each_s > now_s]
 
 
 class _RecentClients:

@@ -245,9 +245,12 @@ class Subscriber(Body):
 
     session_id: str
     client_name: str
+    is_name_guessed: bool = Field(description="it is named after the only program at its address")
     address: str
     node_id: int = Field(description="the node it is connected to")
-    says: bool = Field(description="it reports what it has applied; false: its SDK is too old")
+    says: bool = Field(
+        description="it reports what it has applied; other protocols' clients do not"
+    )
     epoch: int
     revision: int = Field(
         description="revision up to which it has applied the service; 0: not reported"

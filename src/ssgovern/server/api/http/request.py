@@ -24,7 +24,7 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import Reach
-from ssgovern.model.hosts import counted_as
+from ssgovern.model.hosts import address_in, counted_as
 from ssgovern.server.api.http.parameters import Ask
 from ssgovern.server.api.http.problems import RefusedError
 from ssgovern.server.service.access import Access, Principal
@@ -86,6 +86,11 @@ def give_time(scope: Scope, time_ms: int) -> None:
     extend = scope.get("extensions", {}).get(TIME_EXTENSION)
     if extend is not None:
         extend(time_ms)
+
+
+def address_of(scope: Scope, stated: str = "") -> str:
+    """Return the IP address that a client states, or else its own. Only for display."""
+    return stated if address_in(stated) else str((scope.get("client") or ("?", 0))[0])
 
 
 def caller_of(scope: Scope) -> str:

@@ -28,7 +28,14 @@ def _subscribers(
     most = limits.SUBSCRIBERS_PAGE_MAX
     host = connection.host
     size, now_s = min(request.page_size or most, most), host.now_ms() / 1000.0
-    response = host.push.applied.page(key, request.after, size, now_s, of_ports=request.of_ports)
+    response = host.push.applied.page(
+        key,
+        request.after,
+        size,
+        now_s,
+        of_ports=request.of_ports,
+        with_readers=request.with_readers,
+    )
     connection.reply(MessageType.SUBSCRIBERS, request_id, response.SerializeToString())
 
 

@@ -152,6 +152,7 @@ def _propose(
 ) -> None:
     connection.take_slot()
     registry = connection.host.registry
+    author = request.author if is_forwarded(connection) else permit.actor.name
     if isinstance(request, native_pb2.UpdateRequest):
         answer = replies.UpdateReply(
             connection,
@@ -159,10 +160,10 @@ def _propose(
             tell_before=request.tell_before,
             may_read=_may_read(connection, session, request),
         )
-        registry.update(session, request, _AuditedReply(permit, request, answer))
+        registry.update(session, request, _AuditedReply(permit, request, answer), author)
     else:
         removal = replies.DeregisterReply(connection, request_id, tell_before=request.tell_before)
-        registry.deregister(session, request, _AuditedReply(permit, request, removal))
+        registry.deregister(session, request, _AuditedReply(permit, request, removal), author)
     connection.in_flight += 1
 
 

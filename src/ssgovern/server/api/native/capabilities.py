@@ -10,7 +10,7 @@ request gets exactly one reply.
 from __future__ import annotations
 
 from asyncio import Future, get_running_loop
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import cache, partial
@@ -21,7 +21,7 @@ from google.protobuf.message import Message
 from ssgovern import limits
 from ssgovern.components import with_component
 from ssgovern.core.registry.sessions import ServerSession
-from ssgovern.core.registry.subscriptions import SubscriptionTable
+from ssgovern.core.registry.subscriptions import SubscriptionTable, Target
 from ssgovern.core.replication.proposals import Proposal, Waiter
 from ssgovern.errors import (
     OverloadedError,
@@ -43,9 +43,10 @@ from ssgovern.server.service.guards import (
     Actor,
     Permit,
     check_forwarded,
+    forwarded_author,
     forwarding,
 )
-from ssgovern.server.service.receiver import PushReceiver
+from ssgovern.server.service.receiver import PushReceiver, SubscriberIdentity
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.codec import decode, error_to_wire
@@ -194,6 +195,10 @@ class NativeRequest(Generic[R]):
     def subscriptions(self) -> SubscriptionTable[PushReceiver]:
         """The subscriptions of this node's clients."""
         return self._connection.host.push.subscriptions
+
+    def subscribers(self) -> list[tuple[SubscriberIdentity, Collection[Target]]]:
+        """Return this node's subscribed clients, each with its subscriptions."""
+        return [(e.who, e.subscriptions.values()) for e in self._connection.host.subscribed()]
 
     def keep_unparked(self) -> None:
         """Read this client's later requests without delay, even after it has been idle."""
@@ -421,11 +426,9 @@ def before_forwarding(request: Message) -> None:
             is_change = operation is not None and operation.action == GUARDED
         case native_pb2.AccessRequest():
             is_change = not request.HasField("question")
-        case (
-            native_pb2.UpdateRequest()
-            | native_pb2.DeregisterRequest()
-            | native_pb2.ClusterCommandRequest()
-        ):
+        case native_pb2.UpdateRequest() | native_pb2.DeregisterRequest():
+            is_change, request.author = True, forwarded_author()
+        case native_pb2.ClusterCommandRequest():
             is_change = True
         case _:
             check_forwarded(is_change=isinstance(request, native_pb2.RegisterRequest))

@@ -122,6 +122,9 @@ class ConnectionHost(Protocol):
     def now_ms(self) -> float:
         """Monotonic time, milliseconds."""
 
+    def subscribed(self) -> list[NativeConnection]:
+        """Return the connections that have subscriptions."""
+
     def opened(self, connection: NativeConnection) -> None:
         """Admit a new connection, or raise OverloadedError."""
 
@@ -246,6 +249,7 @@ class NativeConnection(FrameConnection):
         "principal",
         "roles",
         "session",
+        "stated",
         "subscriptions",
         "token",
     )
@@ -268,7 +272,7 @@ class NativeConnection(FrameConnection):
         self._output_bytes = 0
         self._reading = False
         self.session: ServerSession | None = None
-        self.client_name = ""
+        self.client_name = self.stated = ""
         self.features = self.roles = ""
         self.principal: Principal | None = None
         self.token = ""
@@ -513,7 +517,7 @@ class NativeConnection(FrameConnection):
         """The client's identity. Valid only after the handshake."""
         assert self.session is not None, "a subscriber has completed the handshake"
         return SubscriberIdentity(
-            self.session.id, self.client_name, self.peer, self.features, self.roles
+            self.session.id, self.client_name, self.peer, self.features, self.roles, self.stated
         )
 
     # --- requests --------------------------------------------------------------------------
@@ -625,6 +629,7 @@ class NativeConnection(FrameConnection):
         # Keep the token, to authenticate this connection if access control is turned on later.
         self.token = request.token[: limits.ACCESS_TOKEN_BYTES_MAX + 1]
         self.client_name = request.client_name
+        self.stated = request.stated_address[: limits.PORT_CLIENT_CHARS_MAX]
         session, before, resumed = self.host.registry.hello(
             SessionId(request.session_id),
             self,

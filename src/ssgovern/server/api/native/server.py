@@ -312,6 +312,9 @@ class NativeServer:
     def now_ms(self) -> float:
         return self._loop.time() * 1000.0
 
+    def subscribed(self) -> list[NativeConnection]:
+        return [each for each in self._connections if each.subscriptions and each.session]
+
     def opened(self, connection: NativeConnection) -> None:
         address = connection.address
         if self.stopping:

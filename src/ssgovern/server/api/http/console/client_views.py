@@ -71,6 +71,7 @@ class SubscriberRow(NamedTuple):
     applied: str
     state: str
     behind_ms: float
+    is_name_guessed: bool
 
 
 def subscribers(
@@ -83,7 +84,8 @@ def subscribers(
     order = ("behind", "silent", "current")
     rows.sort(key=lambda row: (order.index(row.state), row.client, row.address))
     most = limits.CONSOLE_PAGE
-    return renderer.piece("subscribers", rows[:most], max(0, len(rows) - most))
+    silent = [names.get(each, str(each)) for each in found.unanswered]
+    return renderer.piece("subscribers", rows[:most], max(0, len(rows) - most), silent)
 
 
 def _row(each: Subscriber, newest: LogPosition | None, names: dict[int, str]) -> SubscriberRow:
@@ -100,6 +102,7 @@ def _row(each: Subscriber, newest: LogPosition | None, names: dict[int, str]) ->
         str(each.position.revision) if each.position is not None else "–",
         state,
         round(each.behind_s) * 1000.0,
+        each.is_name_guessed,
     )
 
 

@@ -234,7 +234,9 @@ def item_of(
         else renderer.say(_text_key(event), id=event.instance_id, address=event.address),
         # The translated text does not include the reason, so show the controller's English sentence
         # as well.
-        detail=event.reason if shows_reason else changes_of(renderer, changes),
+        detail=event.reason
+        if shows_reason
+        else " · ".join(filter(None, (changes_of(renderer, changes), shown_author(event.author)))),
     )
 
 

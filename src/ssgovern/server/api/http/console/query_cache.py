@@ -19,6 +19,7 @@ from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
 from ssgovern.sdk.client.operating.access import TokenUses, merged_uses
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
+from ssgovern.sdk.client.operating.applications import applications_of
 from ssgovern.sdk.client.operating.audit import AuditPage
 from ssgovern.sdk.client.operating.observed import EventFilter, EventPage, SessionPage
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
@@ -158,7 +159,7 @@ class QueryCache:
 
         async def ask() -> ServiceSubscribers:
             registry = await self.cluster_client.registry(key.namespace)
-            return await registry.subscribers(key.service, group=key.group, timeout=_TIMEOUT_S)
+            return await applications_of(registry, key, _TIMEOUT_S)
 
         return await self.fetch(("subscribers", key), ask)
 

@@ -349,8 +349,9 @@ OWN_TEXTS = {
     "subscribers": Text("Subscribers", "订阅者"),
     "subscribers_none": Text("This service has no subscribers.", "没有订阅者关注该服务。"),
     "subscribers_text": Text(
-        "Clients subscribed to this service, and the revision each has applied.",
-        "谁在关注该服务，以及他们应用到了哪个修订。",
+        "The applications that follow this service, through any protocol. Only ss-govern's own"
+        " clients report the revision that they have applied.",
+        "通过任一协议订阅该服务的应用。只有 ss-govern 自己的客户端会报告已应用的修订。",
     ),
     "has_it": Text("up to date", "最新"),
     "is_behind": Text("behind for {time}", "落后 {time}"),
@@ -579,7 +580,8 @@ OWN_TEXTS = {
     "event_deregistered": Text("{id} was deregistered", "{id} 已注销"),
     "event_updated": Text("{id} changed", "{id} 已变更"),
     "event_expired": Text(
-        "{id} expired: its heartbeats stopped, or it stayed unhealthy", "{id} 已过期"
+        "{id} expired: its heartbeats or its connection stopped, or it stayed unhealthy",
+        "{id} 已过期：心跳或连接中断，或长时间不健康",
     ),
     "event_left": Text("{id} left with its session", "{id} 随会话离开"),
     "event_unhealthy": Text("{id} became unhealthy", "{id} 变为不健康"),

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from ssgovern import limits
 from ssgovern.model import ORIGIN, LogPosition
+from ssgovern.sdk.client.operating.applications import applications_of
 from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.server.api.cluster_client import ClusterClient
@@ -32,10 +33,14 @@ async def subscribers(context: ApiContext, request: ApiRequest) -> Answer:
     assert isinstance(query, parameters.SubscribersQuery), "the operation declares this type"
     key = key_of(request)
     registry = await context.backend.cluster_client.registry(key.namespace)
-    found = await registry.subscribers(
-        key.service, group=key.group, timeout=limits.HTTP_FORWARD_MS / 1000.0
-    )
-    wanted = found.lacking(position_in(query.lacking)) if query.lacking else found.subscribers
+    timeout_s = limits.HTTP_FORWARD_MS / 1000.0
+    if query.lacking:
+        # The clients of other protocols report nothing, so their node stands for them here.
+        found = await registry.subscribers(key.service, group=key.group, timeout=timeout_s)
+        wanted = found.lacking(position_in(query.lacking))
+    else:
+        found = await applications_of(registry, key, timeout_s)
+        wanted = found.subscribers
     return Answer(
         bodies.Subscribers(
             namespace=key.namespace,
@@ -52,6 +57,7 @@ def _subscriber(each: Subscriber) -> bodies.Subscriber:
     return bodies.Subscriber(
         session_id=each.session_id,
         client_name=each.client_name,
+        is_name_guessed=each.is_name_guessed,
         address=each.address,
         node_id=each.node_id,
         says=each.says,
