@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pkgutil
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, fields
 from functools import cache
 from importlib import import_module
@@ -57,6 +57,8 @@ class Capability(NodeComponents[Service, Settings], CommandComponents, Simulated
     """The format that checks and compiles the items selected by `item_mark`."""
     item_review: Component[ItemReview] = None
     """Finds the likely mistakes in changes to those items."""
+    derives_item: Component[Callable[[str, str], object]] = None
+    """Given a group and a name, returns None unless `derived_items` has an item of that name."""
     changes: Component[ChangeSource] = None
     """The capability's additions to the list of changes, and the versions that it hides there."""
 

@@ -12,6 +12,8 @@ from typing import NamedTuple
 
 from ssgovern.model.names import ServiceKey
 
+NOT_OWN = "[!@]"
+"""At the start of a pattern, this leaves out the names that start with `@`, such as rules."""
 _JOINT = "\0"
 """A separator that cannot occur in a name."""
 
@@ -59,6 +61,8 @@ def _regex_of(pattern: ServiceKey) -> str:
 
 
 def _regex_of_part(pattern: str) -> str:
+    if pattern.startswith(NOT_OWN):
+        return f"(?!@){_regex_of_part(pattern.replace(NOT_OWN, ''))}"
     first, *others = map(re.escape, pattern.split("*"))
     if not others:
         return first

@@ -13,10 +13,13 @@ from typing import Any
 
 from ssgovern.capabilities.configuration.service import ConfigService
 from ssgovern.capabilities.configuration.validating.formats import Surroundings, claim_on
+from ssgovern.capability import Capability
+from ssgovern.components import with_component
 from ssgovern.errors import PermissionDeniedError, RevisionConflictError, UnavailableError
 from ssgovern.model import Demand, ServiceKey
+from ssgovern.model.topics import SCHEMA
 from ssgovern.server.api.native.capabilities import NativeRequest
-from ssgovern.server.service.access import Principal
+from ssgovern.server.service.access import Principal, has_only_from_nacos
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -31,11 +34,7 @@ def check_version(
     then: Callable[[], None],
 ) -> None:
     """Call `then` if the publisher has the rights that an item's new content needs."""
-    publisher = call.principal
-    if call.is_node and sent.credential:
-        publisher = call.access.principal_of(sent.credential, sent.author)
-        if publisher.refusal:
-            raise UnavailableError(f"the item's node rejects the caller: {publisher.refusal}")
+    publisher = _publisher(call, sent)
 
     def check(demands: list[Demand]) -> None:
         try:
@@ -47,6 +46,45 @@ def check_version(
         then()
 
     _demands(call, key, content, publisher, check)
+
+
+def _publisher(call: NativeRequest[Any], sent: pb.ConfigVersion) -> Principal | None:
+    if not (call.is_node and sent.credential):
+        return call.principal
+    publisher = call.access.principal_of(sent.credential, sent.author)
+    if publisher.refusal:
+        raise UnavailableError(f"the item's node rejects the caller: {publisher.refusal}")
+    return publisher
+
+
+def check_right_from_nacos(
+    call: NativeRequest[Any], key: ServiceKey, sent: pb.ConfigVersion
+) -> None:
+    """Raise if a right that came from Nacos would reach derived rules, or one of our secrets."""
+    # For a node's own callers, `ItemsFor` has checked the secrets.
+    if call.is_node and not (sent.credential and _is_derived(key)):
+        return
+    publisher = _publisher(call, sent)
+    if publisher is None or not has_only_from_nacos(publisher, _PUBLISH, key):
+        return
+    guarded = key._replace(service=key.service.removesuffix(SCHEMA) or key.service)
+    versions = [call.service.newest_of(each) for each in (key, guarded)]
+    if not call.is_node and any(each is not None and each.secret for each in versions):
+        call.check("config-read-secret", guarded)
+    if not sent.deleted and _is_derived(key) and (versions[0] is None or versions[0].deleted):
+        raise PermissionDeniedError(
+            f"a new item {key.service} would hide the rules that ss-govern derives under that name,"
+            f" and {publisher.name} has only its rights from Nacos: write a traffic rule instead,"
+            f" or have an administrator add a role with {_PUBLISH} on this item",
+            action=_PUBLISH,
+            namespace=key.namespace,
+            service=f"{key.group}/{key.service}",
+        )
+
+
+def _is_derived(key: ServiceKey) -> bool:
+    derivers = with_component(Capability, lambda each: each.derives_item)
+    return any(derives(key.group, key.service) for _, derives in derivers)
 
 
 def check_proposal(

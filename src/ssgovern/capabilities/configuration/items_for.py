@@ -48,7 +48,7 @@ from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.context import HttpPort
 from ssgovern.server.api.http.endpoints.listing import Primaries
 from ssgovern.server.api.http.request import actor_of
-from ssgovern.server.service.access import INTERNAL, person_of
+from ssgovern.server.service.access import INTERNAL, has_by_role, person_of
 from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.guards import Actor, Guard, Permit
 from ssgovern.transport.worker_queue import WorkerQueue
@@ -139,7 +139,7 @@ class ItemsFor:
 
     def check_secret(self, key: ServiceKey, labels: Container[str] = ()) -> Permit:
         """Raise unless the caller may read the content of a secret version with these labels."""
-        is_own = self._is_from_nacos and FROM_NACOS_LABEL in labels
+        is_own = FROM_NACOS_LABEL in labels and self._has_from_nacos(READ, key)
         return guards.REVEAL.admit(self._actor, key, right=READ if is_own else "")
 
     def admit_to_secret(self, key: ServiceKey, labels: Container[str] = ()) -> None:
@@ -419,7 +419,7 @@ class ItemsFor:
             item=key_to_wire(key), version=version, secret=secret, force=force
         )
         request.version.author, request.version.credential = self._actor.name, self._credential
-        if self._is_from_nacos:
+        if self._has_from_nacos(PUBLISH, key):
             await self._keep_from_nacos(key, request.version)
             if (guarded := key.service.removesuffix(SCHEMA)) not in ("", key.service):
                 # Whether a schema is accepted would reveal parts of the secret that it guards.
@@ -475,16 +475,11 @@ class ItemsFor:
     def _read_right(self) -> str:
         return self._to_read.right if isinstance(self._to_read, Guard) else self._to_read
 
-    @property
-    def namespaces(self) -> NamespaceDirectory:
-        """The names of all namespaces. Apply the caller's rights before showing them."""
-        directory: NamespaceDirectory = self._backend.services[CONFIG].namespaces
-        return directory
-
-    @property
-    def _is_from_nacos(self) -> bool:
+    def _has_from_nacos(self, action: str, key: ServiceKey) -> bool:
         caller = None if self._actor.access is None else self._actor.principal
-        return caller is not None and caller.is_from_nacos
+        return caller is not None and (
+            caller.is_from_nacos or has_by_role(caller, action, key, of_nacos=True)
+        )
 
     @property
     def _credential(self) -> str:

@@ -156,6 +156,7 @@ def _drafted(
             then=lambda _: _drafted(call, request, then, is_publish=is_publish),
         )
         return
+    demanding.check_right_from_nacos(call, draft.location.name, version)
     validation = draft.validation
     if validation is None:
         then(call, draft)

@@ -398,6 +398,11 @@ class ConfigService:
         response.versions.append(version)
         return response
 
+    def newest_of(self, name: ServiceKey) -> pb.ConfigVersion | None:
+        """Return an item's last version, which may be a deletion, from this node's shards."""
+        item = self._item(topic_of(CONFIG, name))
+        return None if item is None else item.decoded(item.last)
+
     def own_version(self, topic: ServiceKey, number: int, revision: int) -> pb.ConfigVersion | None:
         """Return a version if this node has it. A version never changes, so any copy will do."""
         item = self._items(shard_of(*topic)).get(topic)

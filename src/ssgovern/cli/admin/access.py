@@ -250,6 +250,26 @@ async def set_user(
     return print_done(target, result)
 
 
+@users.command("convert")
+@click.argument("names", nargs=-1)
+@click.option("--all", "everybody", is_flag=True, help="Convert all users from Nacos.")
+@client_command
+async def convert_users(target: Target, names: Sequence[str], everybody: bool) -> int:
+    """Turn users from Nacos into ordinary ones, who can log in to the console.
+
+    They keep their rights, and gain none to rules or secrets. A user with a weak password must
+    choose a new one at the first login.
+    """
+    if bool(names) == everybody:
+        raise click.UsageError("name the users, or pass --all")
+    async with connected(target) as registry:
+        administration = AccessAdministration(registry)
+        if everybody:
+            names = [it.name for it in (await administration.show()).state.users if it.imported]
+        results = [await administration.convert_user(each) for each in names]
+    return print_done(target, " ".join(results) or "There are no users from Nacos.")
+
+
 @users.command("remove")
 @click.argument("name")
 @client_command

@@ -17,6 +17,7 @@ from typing import NamedTuple, TypeVar
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
 from ssgovern.model import check_text
+from ssgovern.model.reach import NOT_OWN
 
 ADMIN = "admin"
 ANY = "*"
@@ -28,6 +29,10 @@ BCRYPT_HASH = re.compile(r"\$2[aby]\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{21}[.Oeu][./
 """The hashes that can be imported. A higher cost would hold a thread for seconds."""
 ROLES_OF_NACOS = "from-nacos."
 """The start of the name of a role that was imported from Nacos."""
+CONVERTED_ROLES = "ex-nacos."
+"""The start of the name of a role that holds a converted user's rights from Nacos."""
+OF_SERVICES, OF_ITEMS = ("read", "register", "write"), ("config-read", "config-publish")
+"""The only actions that an imported user has, whatever its roles grant."""
 ANONYMOUS_OF_NACOS = "from-nacos-anonymous"
 """The role of all clients of a Nacos that had no logins."""
 TOKEN_HASH_BYTES = 32
@@ -75,6 +80,12 @@ class User:
     def is_imported(self) -> bool:
         """Whether the user came from Nacos, and so works only at the Nacos port."""
         return self.password_hash.startswith(IMPORTED)
+
+    @property
+    def is_as_in_nacos(self) -> bool:
+        """Whether the user is imported, or was converted and has no new password or role yet."""
+        is_same = all(each.startswith(CONVERTED_ROLES) for each in self.roles)
+        return self.is_imported or (is_same and bool(BCRYPT_HASH.fullmatch(self.password_hash)))
 
 
 def is_role_of_nacos(name: str) -> bool:
@@ -213,6 +224,8 @@ class SetUser:
     disabled: bool | None = None
     if_password_hash: str | None = field(default=None, repr=False)
     """If set, the command applies only if the user's current password hash equals this value."""
+    convert: bool = False
+    """Turns an imported user into an ordinary one. The other fields are then ignored."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -285,6 +298,8 @@ def _decide(
     state: AccessState, command: AccessCommand, now_ms: int, built_in: BuiltIn
 ) -> AccessDecision:
     match command:
+        case SetUser(convert=True):
+            return _convert_user(state, command.name, built_in)
         case SetUser():
             return _set_user(state, command, built_in)
         case RemoveUser():
@@ -361,6 +376,44 @@ def _set_user(state: AccessState, wanted: SetUser, built_in: BuiltIn) -> AccessD
     if old_hash.startswith(SIGNED_ON) and old_hash != user.password_hash:
         sentence += " The password replaces single sign-on; to undo that, remove the user."
     return AccessDecision(AccessChange(users=(user,)), sentence)
+
+
+def _convert_user(state: AccessState, name: str, built_in: BuiltIn) -> AccessDecision:
+    """Give an imported user roles that spell out the limits which it has had as a principal."""
+    if (user := state.users.get(name)) is None:
+        raise NotFoundError(f"there is no user {name}", user=name)
+    if not user.is_imported:
+        return AccessDecision(None, f"User {name} is an ordinary user already.")
+    held = (built_in.get(each) or state.roles[each] for each in user.roles)
+    roles = tuple(role for role in map(_converted, held) if role.grants)
+    for role in roles:
+        if state.roles.get(role.name, role) != role:
+            raise InvalidArgumentError(
+                f"role {role.name} has other grants than {name} has from Nacos: make the two equal,"
+                " or move its users to another role and remove it",
+                field="roles",
+            )
+        state = state.changed(_set_role(state, role, built_in).change or AccessChange())
+    names = tuple(each.name for each in roles)
+    user = replace(user, password_hash=user.password_hash.removeprefix(IMPORTED), roles=names)
+    sentence = f"Converted user {name}, with the roles: {', '.join(names) or 'none'}."
+    return AccessDecision(AccessChange(users=(user,), roles=roles), sentence)
+
+
+def _converted(role: Role) -> Role:
+    grants = []
+    for each in role.grants:
+        group, _, name = (
+            each.service if "/" in each.service else f"{ANY}/{each.service}"
+        ).partition("/")
+        if actions := tuple(e for e in OF_SERVICES if e in each.actions):
+            grants.append(replace(each, actions=actions))
+        if (actions := tuple(e for e in OF_ITEMS if e in each.actions)) and name[:1] != "@":
+            name = NOT_OWN + name if name.startswith(ANY) else name
+            grants.append(Grant(each.namespace, f"{group}/{name}", actions))
+    # An admin may have given an imported user one of our own roles too.
+    theirs = role.name.removeprefix(ROLES_OF_NACOS)
+    return Role(CONVERTED_ROLES + (f"@{theirs}" if theirs == role.name else theirs), tuple(grants))
 
 
 def _hash_to_store(before: User | None, hashed: str) -> str:
@@ -564,7 +617,7 @@ def _check_roles(
             )
         if name == ADMIN and is_imported:
             raise InvalidArgumentError(
-                "a user from Nacos cannot be an admin: add a new user for that", field="roles"
+                "a user from Nacos cannot be an admin: convert it first", field="roles"
             )
 
 

@@ -98,6 +98,7 @@ def _set_user(change: native_pb2.AccessUserChange) -> SetUser:
         roles=tuple(dict.fromkeys(change.roles)) if change.set_roles else None,
         disabled=change.disabled if change.HasField("disabled") else None,
         if_password_hash=change.if_password_hash if change.HasField("if_password_hash") else None,
+        convert=change.convert,
     )
 
 

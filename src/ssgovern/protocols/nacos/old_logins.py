@@ -49,7 +49,9 @@ class OldLogins:
         """Return a token that both servers accept, and its life; None if the caller gets none."""
         key, now_ms = self._key, self._wall_ms()
         user, is_weak = self._context.callers.login_of(caller)
-        if key is None or not key.is_issuing(now_ms) or not self._has_old_password(user):
+        # A token of a converted user may have fewer rights than its owner.
+        is_user = caller.principal is not None and caller.principal.name == user
+        if key is None or not (is_user and key.is_issuing(now_ms) and self._has_old_password(user)):
             return None
         # The client logs in again before a well-known key ends, and then gets a ticket.
         life_s = min(life_s, (key.expires_at_ms - now_ms) // 1000)

@@ -74,6 +74,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
         secure=node.tls is not None or outside.is_secure,
         audit=node.audit,
     )
+    gate.set_password = node.access_commands.replace_password
     if whole.sso.issuer:
         # Imported here, because its libraries add to the start of every other node.
         from ssgovern.server.node.access.sign_on import offer_sign_on

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -20,8 +20,12 @@ from ssgovern.components import installed, with_component
 from ssgovern.core.controller.access import (
     ADMIN,
     ANY,
+    BCRYPT_HASH,
+    CONVERTED_ROLES,
     EMPTY_ACCESS,
     IMPORTED,
+    OF_ITEMS,
+    OF_SERVICES,
     AccessState,
     Grant,
     Role,
@@ -53,7 +57,7 @@ No grant extends them to `SYSTEM_NAMESPACE`, where ss-govern keeps its own state
 to admins, and otherwise only follow from other rights (`Principal.implied`).
 """
 
-ACTIONS_OF_NACOS = ("read", "register", "write", "config-read", "config-publish")
+ACTIONS_OF_NACOS = (*OF_SERVICES, *OF_ITEMS)
 """The only actions of a principal that `is_from_nacos`, whatever its roles grant."""
 
 ANYBODY = "anybody"
@@ -72,6 +76,7 @@ _NO_TOKEN = (
     "access control is on and no token was sent: pass one (SDK token=, command line --token, "
     "variable SS_GOVERN_TOKEN, HTTP `Authorization: Bearer`)"
 )
+_CONVERT = "ss-govern access users convert NAME"
 _BAD_TOKEN = "the token is not valid here: unknown or incomplete"
 
 
@@ -83,6 +88,7 @@ class Principal:
         "everywhere",
         "expires_at_ms",
         "implied",
+        "is_converted",
         "is_from_nacos",
         "is_plain",
         "name",
@@ -112,6 +118,8 @@ class Principal:
 
         It has no right to `@` items or in `SYSTEM_NAMESPACE`, and no implied rights.
         """
+        self.is_converted = False
+        """Whether all its roles hold a converted user's rights, which end at `SYSTEM_NAMESPACE`."""
         self.is_plain = False
         """Whether this is the copy for plain connections (`Access.without_admin`)."""
         self.expires_at_ms = 0
@@ -178,7 +186,7 @@ class Access:
             return
         self.state = state
         self.uses.forget(state.tokens)
-        self.has_imported_users = any(user.is_imported for user in state.users.values())
+        self.has_imported_users = any(user.is_as_in_nacos for user in state.users.values())
         was_enforced = self.enforced
         self.enforced = was_enforced or bool(state)
         changed = [each for each in self._principals.values() if self._update(each)]
@@ -234,16 +242,13 @@ class Access:
         if held == principal.roles and before == _rights_of(principal):
             return False
         principal.roles = held
-        granted: dict[str, list[ServiceKey]] = {}
-        for role in held:
-            for grant in role.grants:
-                for action in grant.actions:
-                    granted.setdefault(action, []).append(_services_of(grant))
+        granted, own = _granted(held), [e for e in held if not e.name.startswith(CONVERTED_ROLES)]
+        principal.is_converted = bool(held) and not own
         if principal.is_plain:
             granted.pop(ADMIN, None)
         if principal.is_from_nacos:
             granted = {action: granted[action] for action in ACTIONS_OF_NACOS if action in granted}
-        principal.implied = {} if principal.is_from_nacos else _implied_by(granted)
+        principal.implied = {} if principal.is_from_nacos else _implied_by(_granted(own))
         everywhere = [action for action in ACTIONS if _EVERYTHING in granted.get(action, ())]
         principal.everywhere = tuple(everywhere)
         principal.somewhere = {
@@ -317,6 +322,28 @@ class Access:
         """
         return _behind() if self.is_behind() else UnauthenticatedError(reason)
 
+    def wrong_login(self, password: str) -> UnauthenticatedError | UnavailableError:
+        """Return the error for a failed login. It is the same for every name."""
+        reason = "name or password is wrong"
+        if any(each.is_imported for each in self.state.users.values()):
+            reason += (
+                ". A user from Nacos works only at the Nacos port, until an administrator converts"
+                f" it: {_CONVERT}"
+            )
+            return _behind() if self.is_behind() else UnauthenticatedError(reason, convert=_CONVERT)
+        if password == "nacos":
+            reason += (
+                ": Nacos's default login does not exist here, unless `ss-govern migrate"
+                " import-users` brings it to the Nacos port. Or use a user of ss-govern, such as"
+                " that of access.app_user"
+            )
+        return self.refusal(reason)
+
+    def needs_new_password(self, user: str, password: str) -> bool:
+        """Whether a converted user's correct password came from Nacos, and is weak."""
+        is_old = BCRYPT_HASH.fullmatch(self.password_hash(user))
+        return bool(is_old) and is_weak_password(user, password)
+
     def check_up_to_date(self) -> None:
         """Raise UnavailableError if this node's access state may be stale."""
         if self.is_behind():
@@ -367,9 +394,9 @@ class Access:
         return "" if user is None or user.disabled or user.is_imported else user.password_hash
 
     def imported_hash(self, name: str) -> str:
-        """Like `password_hash`, for an imported user. Only the Nacos port may use it."""
+        """Like `password_hash`, for a user that `is_as_in_nacos`. Only for the Nacos port."""
         user = self.state.users.get(name)
-        if user is None or user.disabled or not user.is_imported:
+        if user is None or user.disabled or not user.is_as_in_nacos:
             return ""
         return user.password_hash.removeprefix(IMPORTED)
 
@@ -604,21 +631,34 @@ def is_weak_password(user: str, password: str) -> bool:
     return len(password) < limits.ACCESS_PASSWORD_CHARS_MIN or len(set(rest)) < 4 or rest.isdigit()
 
 
-def wrong_login(password: str) -> str:
-    """Return the reason for a failed login. It does not reveal which users exist."""
-    reason = "name or password is wrong"
-    if password == "nacos":
-        reason += (
-            ": Nacos's default login does not exist here, unless `ss-govern migrate import-users`"
-            " brings it to the Nacos port. Or use a user of ss-govern, such as that of"
-            " access.app_user"
-        )
-    return reason
-
-
 def role_names(state: AccessState) -> list[str]:
     """Return all role names, built-in roles first."""
     return [*BUILT_IN, *sorted(state.roles)]
+
+
+def has_by_role(principal: Principal, action: str, key: ServiceKey, *, of_nacos: bool) -> bool:
+    """Whether a role that came from Nacos, or else one that did not, grants an action."""
+    roles = [each for each in principal.roles if _came_from_nacos(each) == of_nacos]
+    return Reach(_granted(roles).get(action, ())).matches(key)
+
+
+def has_only_from_nacos(principal: Principal | None, action: str, key: ServiceKey) -> bool:
+    """Whether a principal's right, which has been checked, rests only on roles from Nacos."""
+    if principal is None or not any(map(_came_from_nacos, principal.roles)):
+        return False
+    return not has_by_role(principal, action, key, of_nacos=False)
+
+
+def _came_from_nacos(role: Role) -> bool:
+    return is_role_of_nacos(role.name) or role.name.startswith(CONVERTED_ROLES)
+
+
+def _granted(roles: Iterable[Role]) -> dict[str, list[ServiceKey]]:
+    granted: dict[str, list[ServiceKey]] = {}
+    for grant in (grant for role in roles for grant in role.grants):
+        for action in grant.actions:
+            granted.setdefault(action, []).append(_services_of(grant))
+    return granted
 
 
 def _authenticated(principal: Principal | None) -> Principal:
@@ -630,7 +670,8 @@ def _authenticated(principal: Principal | None) -> Principal:
 
 
 def _rights_of(principal: Principal) -> object:
-    return principal.somewhere, principal.everywhere, principal.refusal, principal.is_from_nacos
+    limited = principal.is_from_nacos, principal.is_converted
+    return principal.somewhere, principal.everywhere, principal.refusal, limited
 
 
 def _is_own_item(action: str, name: str) -> bool:
@@ -642,7 +683,7 @@ def _is_reserved(principal: Principal, action: str, namespace: str) -> bool:
     """Whether a principal's grants of an action do not count in a namespace."""
     return (
         namespace == SYSTEM_NAMESPACE
-        and (action in _ON_STORED_DATA or principal.is_from_nacos)
+        and (action in _ON_STORED_DATA or principal.is_from_nacos or principal.is_converted)
         and ADMIN not in principal.everywhere
     )
 

@@ -62,6 +62,8 @@ def grants_text(grants: Iterable[Grant | access_pb2.AccessGrant]) -> str:
 
 def _of_user(change: native_pb2.AccessUserChange, user: User) -> list[Changed]:
     found: list[Changed] = []
+    if change.convert and user.is_imported:
+        found.append(("imported", "true", "false"))
     if change.set_roles:
         found.append(("roles", ", ".join(user.roles), ", ".join(change.roles)))
     if change.HasField("disabled"):

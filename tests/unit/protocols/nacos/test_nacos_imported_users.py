@@ -14,11 +14,12 @@ from support.nacos_clients import connected, nacos_port, with_nacos
 from support.nacos_users import PASSWORDS, SECRET, accounts, hashed, old_token
 from support.ports import free_port
 
+import ssgovern
 from ssgovern.bridges.migrate.users.grants import OF_ADMIN
 from ssgovern.bridges.migrate.users.plan import plan_import
 from ssgovern.bridges.migrate.users.tokens import stop_issuing, store_key
 from ssgovern.capabilities.clients.listing import list_clients
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
 from ssgovern.model.copies import FROM_NACOS_LABEL
 from ssgovern.protocols.nacos.old_tokens import TokenKey
 from ssgovern.sdk.client.operating.access import AccessAdministration
@@ -252,5 +253,127 @@ def test_the_list_of_clients_names_weak_passwords(tmp_path: Path) -> None:
             form = {"username": user, "password": password}
             await served.http["nacos"].post("/nacos/v1/auth/login", data=form)
         assert await weaknesses() == {"nacos": ("weak_password", "no_tls"), "shop": ("no_tls",)}
+
+    _with_users(tmp_path, body)
+
+
+def _with_console(tmp_path: Path, body: Callable[..., Coroutine[Any, Any, None]]) -> None:
+    """Pass the node, and a function that logs in to its console."""
+    console = free_port()
+
+    async def whole(served: Served) -> None:
+        async def log_in(user: str, password: str, **more: str) -> httpx.Response:
+            form, page = {"user": user, "password": password, **more}, {"accept": "text/html"}
+            url = f"http://127.0.0.1:{console}/login"
+            return await served.http["nacos"].post(url, data=form, headers=page)
+
+        await _import(served)
+        await body(served, log_in)
+
+    ports = {"nacos.port": str(nacos_port()), "http.port": str(console)}
+    with_protocols(tmp_path, "nacos eureka", whole, {**SETTINGS, **ports})
+
+
+def test_a_converted_user_logs_in_and_replaces_a_weak_password(tmp_path: Path) -> None:
+    """Until then, all failed logins have one hint, and applications keep their logins."""
+
+    async def body(served: Served, log_in: Callable[..., Coroutine[Any, Any, Any]]) -> None:
+        access, eureka = AccessAdministration(served.registry), served.http["eureka"]
+        tries = ("shop", PASSWORDS["shop"]), ("shop", "wrong"), ("ann", "nacos"), ("eve", "x")
+        [page] = {(await log_in(*each)).text for each in tries}
+        assert "access users convert" in page
+        assert "转为普通用户" in page
+        ticket = await _ticket(served, "nacos")
+        for name in ("shop", "nacos", "nacos"):
+            await access.convert_user(name)
+        assert "convert" not in (await log_in("eve", "y")).text
+        assert (await log_in("shop", PASSWORDS["shop"])).status_code == 303
+        for token in (ticket, old_token("nacos"), await _ticket(served, "nacos")):
+            assert await _status(served, token) == 200
+        assert (await eureka.get("/eureka/apps", auth=("nacos", "nacos"))).status_code == 401
+        for new in ("", "short", "12345678901"):
+            refused = await log_in("nacos", "nacos", new=new)
+            assert (refused.status_code, refused.headers.get("set-cookie")) == (403, None)
+        assert (await log_in("nacos", "wrong", new=OWN)).status_code == 401
+        assert (await log_in("nacos", "nacos", new=OWN)).status_code == 200
+        assert (await log_in("nacos", OWN)).status_code == 303
+        assert await _status(served, old_token("nacos")) == 403
+        state = (await access.show()).state
+        assert not any(e.is_refusal for e in plan_import(accounts(), state).remarks)
+
+    _with_console(tmp_path, body)
+
+
+def test_a_converted_user_gains_no_rules_and_no_secrets(tmp_path: Path) -> None:
+    """That holds with a token of its own, and for a role that it had held without effect."""
+
+    async def body(served: Served) -> None:
+        items, access = served.registry.configuration, AccessAdministration(served.registry)
+        rules = "@orders/ssg-rules.switch.yaml"
+        await items.publish(rules, "{kind: switch, service: orders, rules: [{name: a, on: false}]}")
+        await items.publish("own", "ours", secret=True)
+        await items.publish("cipher-db", "theirs", secret=True, labels={FROM_NACOS_LABEL: "true"})
+        await access.set_role(
+            "all", [("*", "*", ["admin", "config-publish", "config-read-secret"])]
+        )
+        await access.set_user("nacos", roles=["from-nacos.ROLE_ADMIN", "all"])
+        await access.convert_user("nacos")
+        token = (await access.create_token(owner="nacos")).token
+        address = f"127.0.0.1:{served.node.server.address[1]}"
+        async with (
+            ssgovern.connect(address, token=token) as person,
+            ssgovern.connect(address, token=token, namespace="ssg-system") as system,
+        ):
+            theirs = person.configuration
+            await theirs.publish("orders.yaml", "a: 1")
+            await person.register("orders", host="10.0.0.1", port=1)
+            assert [e.name for e in await theirs.items()] == ["cipher-db", "orders.yaml", "own"]
+            for refused in (
+                lambda: theirs.get(rules),
+                lambda: theirs.delete(rules),
+                lambda: theirs.publish("@orders/notes", "x"),
+                lambda: theirs.publish("orders-flow-rules", "[]", group="SENTINEL_GROUP"),
+                lambda: theirs.get("own"),
+                lambda: theirs.publish("own", "x"),
+                lambda: theirs.publish("own.schema.json", "{}"),
+                lambda: system.register("collectors", host="10.0.0.1", port=1),
+                lambda: AccessAdministration(person).create_token(roles=["admin"]),
+            ):
+                with pytest.raises(PermissionDeniedError):
+                    await refused()
+        assert (await _item(served, "GET", "cipher-db")).text == "theirs"
+        assert (await _item(served, "POST", "own")).status_code == 403
+        # A token is never exchanged for one that stands for its whole owner.
+        assert (await _ticket(served, "nacos", token)).count(".") != 2
+        # With a further role, neither Nacos's key nor a weak password opens the user.
+        await access.set_user("nacos", roles=["ex-nacos.ROLE_ADMIN", "all"])
+        assert await _status(served, old_token("nacos")) == 403
+        assert (await _log_in(served, "nacos")).status_code == 403
+
+    _with_users(tmp_path, body)
+
+
+@pytest.mark.parametrize(
+    ("group", "name"), [("SENTINEL_GROUP", "orders-flow-rules"), ("dubbo", "orders.tag-router")]
+)
+def test_an_imported_user_hides_derived_rules_only_if_allowed(
+    tmp_path: Path, group: str, name: str
+) -> None:
+    """An item that it had in Nacos stays its own, until that item is deleted."""
+
+    async def body(served: Served) -> None:
+        items, access = served.registry.configuration, AccessAdministration(served.registry)
+
+        async def publish(**more: str) -> int:
+            return (await _item(served, "POST", name, group=group, **more)).status_code
+
+        assert (await publish(), await publish(betaIps="10.0.0.1")) == (403, 403)
+        await items.publish(name, "[]", group=group)
+        assert await publish() == 200
+        await items.delete(name, group=group)
+        assert await publish() == 403
+        await access.set_role("dashboard", [("default", f"{group}/*", ["config-publish"])])
+        await access.set_user("nacos", roles=["from-nacos.ROLE_ADMIN", "dashboard"])
+        assert await publish() == 200
 
     _with_users(tmp_path, body)

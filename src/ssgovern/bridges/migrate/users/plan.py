@@ -16,6 +16,7 @@ from ssgovern.bridges.migrate.users.grants import OF_ADMIN, grants_of, merged
 from ssgovern.bridges.migrate.users.reading import NacosAccounts
 from ssgovern.core.controller.access import (
     BCRYPT_HASH,
+    CONVERTED_ROLES,
     IMPORTED,
     ROLES_OF_NACOS,
     AccessState,
@@ -122,6 +123,9 @@ class _Planner:
 
     def add_user(self, name: str) -> None:
         subject, before = f"user {name}", self._state.users.get(name)
+        if before is not None and any(e.startswith(CONVERTED_ROLES) for e in before.roles):
+            self.note(subject, "was converted, and no longer follows Nacos", "change it here")
+            return
         if obstacle := self._obstacle(name, before):
             self.refuse(subject, *obstacle)
             return
@@ -185,7 +189,7 @@ class _Planner:
                 f"role {role}",
                 "covers instances and ordinary items, at the Nacos port only: no rules or other `@`"
                 " items, no secrets but Nacos's, and no administration",
-                "give people their own users, with `ss-govern access users add`",
+                "convert people's users with `ss-govern access users convert`, and add roles",
             )
             return [OF_ADMIN]
         grants = []

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from ssgovern.errors import UnsupportedTypeError
 from ssgovern.sdk.client.base import RegistryBase
 from ssgovern.sdk.client.operating.all_nodes import ask_all
 from ssgovern.wire.frames import MessageType
@@ -146,6 +147,14 @@ class AccessAdministration:
             if_password_hash=stored_hash,
         )
         return (await self._ask(native_pb2.AccessRequest(user=change))).sentence
+
+    async def convert_user(self, name: str) -> str:
+        """Turn a user from Nacos into an ordinary one with the same rights. Return a summary."""
+        change = native_pb2.AccessUserChange(name=name, convert=True)
+        sentence = (await self._ask(native_pb2.AccessRequest(user=change))).sentence
+        if sentence == f"User {name} is unchanged.":
+            raise UnsupportedTypeError("the controller cannot convert users: upgrade all nodes")
+        return sentence
 
     async def all_know_imported_users(self) -> bool:
         """Whether every live node answers, and is new enough to log in users from Nacos."""

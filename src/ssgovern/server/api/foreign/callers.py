@@ -34,7 +34,6 @@ from ssgovern.server.service.access import (
     Principal,
     is_weak_password,
     person_of,
-    wrong_login,
 )
 from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.guards import Actor, Permit
@@ -177,12 +176,15 @@ class Callers:
             )
         return Caller(self._access.without_admin(principal), address)
 
+    def _has_old_login(self, principal: Principal) -> bool:
+        return principal.is_from_nacos or bool(self._access.imported_hash(principal.name))
+
     def login_of(self, caller: Caller) -> CallerLogin:
         """Return a caller's user, and what this node knows about its password."""
         principal = caller.principal
         if principal is None or principal.credential.startswith("roles:"):
             return CallerLogin("", has_weak_password=False)
-        if not principal.is_from_nacos:
+        if not self._has_old_login(principal):
             return CallerLogin(person_of(principal.name), has_weak_password=False)
         hashed, is_weak = self._is_weak.get(principal.name, ("", None))
         if hashed != self._tickets.hash_of(principal.name):
@@ -215,7 +217,12 @@ class Callers:
             return self.by_token("", address, is_tls=is_tls)
         await self._check_password(user, password, address)
         principal = self._access.user(user)
-        if principal.is_from_nacos:
+        is_at_home = self._protocol == _HAS_LOGINS and self._has_old_login(principal)
+        if not is_at_home and self._access.needs_new_password(user, password):
+            raise UnauthenticatedError(
+                "this password from Nacos is too weak: log in to the console to choose a new one"
+            )
+        if self._has_old_login(principal):
             self._is_weak[user] = self._tickets.hash_of(user), is_weak_password(user, password)
         return self._caller(principal, address, is_tls=is_tls)
 
@@ -233,7 +240,7 @@ class Callers:
             # A repeat is no new guess. If it counted, one misconfigured client would lock out all
             # clients that share its user and, behind a load balancer, its address.
             self._note_wrong(digest)
-            raise self._access.refusal(wrong_login(password))
+            raise self._access.wrong_login(password)
         # Throttle before looking in the cache; otherwise a client could try any number of passwords
         # against the cache. For a user who is in the cache, only failures from the same address
         # count. Failed attempts from other addresses then cannot stop the user's real clients from
@@ -257,7 +264,7 @@ class Callers:
                 self._note_wrong(digest)
             # The password may have been changed during the wait.
             if not is_right or hashed != self._tickets.hash_of(user):
-                raise self._access.refusal(wrong_login(password))
+                raise self._access.wrong_login(password)
             self._verified[user] = digest
         self._attempts.was_right(attempt)
 
@@ -281,7 +288,7 @@ class Callers:
         if _is_token(password):
             return self._tickets.seal(password, ttl_ms)
         login = self.login_of(caller)
-        if caller.principal is None or (login.user and not caller.principal.is_from_nacos):
+        if caller.principal is None or (login.user and not self._has_old_login(caller.principal)):
             return self._tickets.issue(user, ttl_ms)
         return (
             self._tickets.issue(user, ttl_ms, login.has_weak_password) if login.user else NO_LOGIN

@@ -183,7 +183,9 @@ def _check(
 
 
 def _has_everywhere(principal: Principal | None, action: str) -> bool:
-    return principal is not None and not principal.refusal and action in principal.everywhere
+    if principal is None or principal.refusal or principal.is_converted:
+        return False
+    return action in principal.everywhere
 
 
 def _reads_everything(principal: Principal | None) -> bool:

@@ -117,6 +117,13 @@ class AccessCommands:
             wanted.token.revoked = False
         return native_pb2.AccessResponse(sentence=await self.commit(wanted), token=text)
 
+    async def replace_password(self, user: str, password: str, old_hash: str) -> None:
+        """Store the password of a user who has just proven the old one."""
+        change = native_pb2.AccessUserChange(
+            name=user, password=password, if_password_hash=old_hash
+        )
+        await self.ask(native_pb2.AccessRequest(user=change))
+
     async def commit(self, request: native_pb2.AccessRequest) -> str:
         """Commit a change that this node has made itself, hashes included; return its summary."""
         async with self._lock:

@@ -38,6 +38,7 @@ from ssgovern.server.api.http.console import (
     actions,
     assets,
     client_views,
+    convert_form,
     event_views,
     grant_form,
     metadata_form,
@@ -169,6 +170,7 @@ class Console:
         self._add_pages(self._site)
         self._add_handlers(self._site)
         search.add(self._site)
+        convert_form.add(self._site)
         grant_form.add(self._site)
         metadata_form.add(self._site)
         self._packages = [it.menu for it in extensions() if not it.package.startswith("ssgovern.")]

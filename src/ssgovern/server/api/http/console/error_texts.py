@@ -31,7 +31,13 @@ IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
         "没有配置项 {name}，或没有这个版本",
     ),
     ErrorCode.REVISION_CONFLICT: ("期间已有更改，现为版本 {version}：请查看后重试",),
-    ErrorCode.UNAUTHENTICATED: ("登录无效：请检查用户名和密码",),
+    ErrorCode.UNAUTHENTICATED: (
+        (
+            "登录无效：请检查用户名和密码。来自 Nacos 的用户只能用于 Nacos 端口，"
+            "需由管理员在用户列表中将其转为普通用户，或运行 {convert}"
+        ),
+        "登录无效：请检查用户名和密码",
+    ),
     ErrorCode.PERMISSION_DENIED: (
         "您缺少 {action} 权限（范围：{namespace}/{service}）：管理员可授予包含该权限的角色",
         "请求不是来自本控制台的当前页面（{field}）：请重新加载页面",

@@ -595,6 +595,20 @@ OWN_TEXTS = {
     "users": Text("Users", "用户"),
     "users_text": Text("People who log in to this console.", "登录本控制台的人。"),
     "user_imported": Text("from Nacos", "来自 Nacos"),
+    "users_imported_text": Text(
+        "Users from Nacos work only at the Nacos port, and cannot log in to this console.",
+        "来自 Nacos 的用户只能用于 Nacos 端口，不能登录本控制台。",
+    ),
+    "users_convert": Text("Convert to ordinary users", "转为普通用户"),
+    "users_convert_help": Text(
+        "Untick the users that only applications need. The others keep their names, passwords and"
+        " rights, and gain no right to rules or secrets. A user with a weak password must choose a"
+        " new one at the first login.",
+        "请取消勾选仅供应用使用的用户。其余用户保留用户名、密码和权限，不会获得规则或机密的权限。"
+        "密码较弱的用户须在首次登录时设置新密码。",
+    ),
+    "users_convert_none": Text("Tick at least one user.", "请至少勾选一个用户。"),
+    "did_users_convert": Text("Users converted: {n}", "已转换 {n} 个用户"),
     "user_sso": Text("single sign-on", "单点登录"),
     "users_none": Text("No users.", "没有用户。"),
     "tokens": Text("Tokens", "令牌"),

@@ -56,7 +56,8 @@ from ssgovern.server.api.http.request import (
     cookie_in,
     headers_of,
 )
-from ssgovern.server.service.access import Access, Principal, wrong_login
+from ssgovern.server.service.access import Access, Principal, is_weak_password
+from ssgovern.server.service.access_audit import NEW_PASSWORD
 from ssgovern.server.service.audit import Audit, Changed
 from ssgovern.server.service.guards import Actor, Permit
 
@@ -66,6 +67,13 @@ CSRF_HEADER = "x-csrf-token"
 _COOKIE = "ssgovern-session"
 _SECRET_BYTES = 32
 _POLICY = "default-src 'none'; style-src 'self'; base-uri 'none'; frame-ancestors 'none'"
+_TOO_WEAK = (
+    "Your password from Nacos is too weak. Enter it again, with a new one of at least"
+    f" {limits.ACCESS_PASSWORD_CHARS_MIN} characters that is neither trivial nor only digits."
+    " Applications that log in as you then need the new one too. / 你在 Nacos 的密码太弱。"
+    f"请再输入一次，并设置至少 {limits.ACCESS_PASSWORD_CHARS_MIN} 个字符的新密码，"
+    "不能过于简单或全是数字。使用此账号的应用也必须改用新密码。"
+)
 _OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
 """Matches same-origin paths.
 
@@ -130,6 +138,8 @@ class Gate:
         self.sign_on: Callable[[str, Mapping[str, str], str, bytes], Awaitable[Reply]] | None = None
         """Serves single sign-on, if it is configured; takes path, headers, origin and query."""
         self.sign_on_url = ""
+        self.set_password: Callable[[str, str, str], Awaitable[object]] | None = None
+        """Stores a user's new password; takes the name, the password and the old hash."""
 
     def _notify(self) -> None:
         for listener in self.listeners:
@@ -300,11 +310,25 @@ class Gate:
             self.note_log_in(user, origin, error)
             message = f"{error.message} / {fault('zh', error)}"
             return self.form(STATUSES[error.code], message, page)
+        if self.access.needs_new_password(user, password):
+            return await self._replace_password(user, hashed, form.get("new", ""), origin, page)
         self.note_log_in(user, origin)
         cookie = self.begin_log_in(user, hashed)
         return Reply(
             303, {"location": page, "set-cookie": cookie, "cache-control": "no-store"}, b""
         )
+
+    async def _replace_password(
+        self, user: str, hashed: str, new: str, origin: str, page: str
+    ) -> Reply:
+        """Ask for a new password in place of a weak one from Nacos, or store it."""
+        if self.set_password is None or is_weak_password(user, new):
+            self.note_log_in(user, origin, UnauthenticatedError("the password is too weak"))
+            return self.form(403, _TOO_WEAK, page, renewing=user)
+        await self.set_password(user, new, hashed)
+        self.note_sign_on(user, origin, "own_password", [NEW_PASSWORD])
+        done = "Your password is changed: log in with it. / 密码已修改，请用新密码登录。"
+        return self.form(200, done, page)
 
     def begin_log_in(self, user: str, hashed: str) -> str:
         """Log in a user who has been verified; return the value of `Set-Cookie`."""
@@ -336,7 +360,7 @@ class Gate:
         return hashed
 
     def note_sign_on(self, user: str, origin: str, action: str, changes: Sequence[Changed]) -> None:
-        """Audit a change that a person's sign-on has made to their user or tokens."""
+        """Audit a change that a person's log-in has made to their user or tokens."""
         if self._audit is not None:
             self._audit.note(
                 self.access.user(user),
@@ -383,26 +407,35 @@ class Gate:
             self._attempts.take_back(attempt)
             raise
         if not is_right:
-            raise self.access.refusal(wrong_login(password))
+            raise self.access.wrong_login(password)
         self.access.user(user)
         self._attempts.was_right(attempt)
 
-    def form(self, status: int, fault: str, page: str, command: str = "") -> Reply:
+    def form(
+        self, status: int, fault: str, page: str, command: str = "", *, renewing: str = ""
+    ) -> Reply:
         """Return the bilingual log-in form. A successful log-in redirects to `page`.
 
-        With `command`, a sign-on hands a token to the waiting `ss-govern login` instead.
+        With `command`, a sign-on hands a token to the waiting `ss-govern login` instead. The user
+        `renewing` is also asked for a new password.
         """
         alert = f'<p class="fault" role="alert">{escape(fault)}</p>' if fault else ""
         wanted = {"command": command} if command else {"next": page}
         link = escape(f"{self.sign_on_url}?{urlencode(wanted)}")
         sign_on = f'<p><a class="button" href="{link}">Single sign-on / 单点登录</a></p>'
+        new = (
+            '<label>New password / 新密码 <input name="new" type="password" '
+            'autocomplete="new-password" required></label>'
+        )
         return self.page(
             status,
             f"{alert}{sign_on if self.sign_on else ''}"
             f'<form method="post" action="{escape(_log_in_to(page))}"><label>User / 用户 '
-            '<input type="text" name="user" autocomplete="username" required autofocus></label>'
+            f'<input type="text" name="user" value="{escape(renewing)}" autocomplete="username" '
+            "required autofocus></label>"
             '<label>Password / 密码 <input name="password" type="password" '
             'autocomplete="current-password" required></label>'
+            f"{new if renewing else ''}"
             '<button class="primary">Log in / 登录</button></form>',
         )
 
