@@ -84,6 +84,10 @@ _COMMANDS = {
         "mvn",
         f"cp '{SENDERS}/pom.xml' . && mvn -q -B dependency:copy-dependencies -DoutputDirectory=.",
     ),
+    "unanswered": (
+        "mvn",
+        f"cp -r '{SENDERS}/unanswered/.' . && mvn -q -B compile dependency:copy-dependencies",
+    ),
     "apache": _copying(_APACHE),
     "micrometer": _copying(_MICROMETER),
     "tomcat": _copying(_TOMCAT),

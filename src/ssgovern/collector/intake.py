@@ -5,7 +5,9 @@ first, to leave room for the SDK's reports, which hold the exact counts of calls
 lasts, the writer is told to count ordinary records without storing them.
 
 Under load, the intake waits for more requests and commits them together ("gathering"). Large
-commits need fewer disk writes, which helps a node that runs on the same machine.
+commits need fewer disk writes, which helps a node that runs on the same machine. A full batch ends
+the gathering, because its sender drops whatever piles up while it waits for the answer. The writer
+then keeps its commits large by means of its journal.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.collector.ingest.batch import LossName
@@ -23,9 +26,13 @@ from ssgovern.collector.overload import OverloadGauge
 from ssgovern.collector.writer import Stored, TelemetryWriter
 from ssgovern.errors import OverloadedError, SsGovernError, UnavailableError
 
-_SHARES: dict[Signal, tuple[float, float]] = {"report": (1.0, 1.0), "metrics": (0.2, 0.5)}
-"""How much of the queue's requests and bytes a signal may use, if not three quarters. Metrics hold
-no counts of calls, cost the most, and catch up with their next totals, so they are refused first.
+_SHARES: dict[Signal, tuple[float, float]] = {"report": (1.0, 1.0), "metrics": (0.85, 0.85)}
+"""How much of the queue's requests and bytes a signal may use, if not three quarters. Metrics come
+only once a minute, so a single refusal would leave the alarms of a machine without data.
+"""
+_CROWDED = 0.2, 0.5
+"""Beyond these shares, only the samples among metrics are stored. Applications' metrics cost the
+most, and catch up with their next totals.
 """
 _REFUSED = LossName("", "", "requests", "overload")
 _MAINTAIN_S = 2.0
@@ -37,6 +44,10 @@ _GROUP_REQUESTS_MAX = 2_048
 """A longer queue is written in several commits, so that its first senders get their answers."""
 _SORTED_BYTES_MAX = 4 << 20
 _LONG_QUEUE = 100
+_FULL_BYTES, _FULL_COMPRESSED_BYTES = 24 << 10, 4 << 10
+"""The least size of OpenTelemetry's default batch, which has 512 spans or log lines."""
+_BUSY_S = 5.0
+"""For this long after a full batch, requests are answered from the journal."""
 _SILENCE_S = 0.06
 """The collector stops gathering requests for a commit when none has arrived for this long."""
 _TIMER_S = 0.002
@@ -47,6 +58,11 @@ groups. If the requests stop arriving, it does not try gathering again for this 
 """
 _Queued = tuple[TelemetryDelivery, "asyncio.Future[Stored | SsGovernError]", float]
 """A request, its outcome, and the time of its arrival."""
+
+
+def _is_full(delivery: TelemetryDelivery) -> bool:
+    least_bytes = _FULL_COMPRESSED_BYTES if delivery.is_compressed else _FULL_BYTES
+    return delivery.signal in ("traces", "logs") and len(delivery.body) >= least_bytes
 
 
 class Intake:
@@ -67,7 +83,8 @@ class Intake:
         self._awaited = 0.0
         """The number of queued requests at which `_arrived` is set."""
         self._losses: Counter[LossName] = Counter()
-        self._gather_from_s = 0.0
+        self._gather_from_s = self._busy_until_s = 0.0
+        self._has_full_batch = False
         self.queued_bytes = 0
 
     @contextmanager
@@ -76,15 +93,12 @@ class Intake:
 
         Entering the block and calling the function both raise OverloadedError if the queue is full.
         """
-        requests_share, bytes_share = _SHARES.get(signal, (0.75, 0.75))
+        shares = _SHARES.get(signal, (0.75, 0.75))
         reserved_bytes = 0
 
         def reserve(size_bytes: int) -> None:
             nonlocal reserved_bytes
-            if (
-                self._requests > requests_share * limits.TELEMETRY_REQUESTS_MAX
-                or self.queued_bytes + size_bytes > bytes_share * limits.TELEMETRY_QUEUE_BYTES_MAX
-            ):
+            if self._exceeds(shares, size_bytes):
                 self.lose(_REFUSED, holds_counts=signal != "metrics")
                 raise OverloadedError("the collector's queue is full: retry later")
             self.queued_bytes += size_bytes
@@ -98,13 +112,23 @@ class Intake:
             self._requests -= 1
             self.queued_bytes -= reserved_bytes
 
+    def _exceeds(self, shares: tuple[float, float], more_bytes: int = 0) -> bool:
+        return (
+            self._requests > shares[0] * limits.TELEMETRY_REQUESTS_MAX
+            or self.queued_bytes + more_bytes > shares[1] * limits.TELEMETRY_QUEUE_BYTES_MAX
+        )
+
     async def store(self, delivery: TelemetryDelivery) -> Stored:
         """Store a request; call this inside its `room` block. Raises if it was not stored."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[Stored | SsGovernError] = loop.create_future()
+        if delivery.signal == "metrics" and self._exceeds(_CROWDED):
+            delivery = delivery._replace(is_samples_only=True)
         entry = delivery, future, loop.time()
         self._queue.append(entry)
         self._note_delay(entry[2] - self._queue[0][2])
+        if _is_full(delivery):
+            self._has_full_batch, self._busy_until_s = True, entry[2] + _BUSY_S
         if self._has_enough():
             self._arrived.set()
         try:
@@ -120,6 +144,11 @@ class Intake:
                 self._writer.gaps.add(self._wall_ms())
             raise outcome
         return outcome
+
+    async def note_start(self) -> None:
+        """Note that senders can now reach the collector, which ends its outage."""
+        note, now_s = self._writer.counts.note_start, self._wall_ms() // 1000
+        await asyncio.get_running_loop().run_in_executor(self._thread, note, now_s)
 
     def refuse(self) -> None:
         """Count a request for which there was no room."""
@@ -196,7 +225,7 @@ class Intake:
 
     def _has_enough(self) -> bool:
         is_large = self.queued_bytes >= limits.TELEMETRY_BODY_BYTES_MAX
-        return is_large or len(self._queue) >= self._awaited
+        return is_large or self._has_full_batch or len(self._queue) >= self._awaited
 
     def _maintain(self, losses: Counter[LossName]) -> None:
         self._writer.lose(losses)
@@ -212,12 +241,15 @@ class Intake:
         if self.queued_bytes < _SORTED_BYTES_MAX:
             # Small requests of one kind are decoded faster in a row, from the processor's caches.
             taken.sort(key=lambda each: each[0].signal, reverse=True)
-        outcomes = await asyncio.get_running_loop().run_in_executor(
-            self._thread, self._writer.write, [each[0] for each in taken], self._wall_ms()
+        loop = asyncio.get_running_loop()
+        write = partial(self._writer.write, may_defer=loop.time() < self._busy_until_s)
+        outcomes = await loop.run_in_executor(
+            self._thread, write, [each[0] for each in taken], self._wall_ms()
         )
         for (_, future, _), outcome in zip(taken, outcomes, strict=False):
             if not future.done():
                 future.set_result(outcome)
         left = [each for each in taken[len(outcomes) :] if not each[1].done()]
         self._queue.extendleft(sorted(left, key=lambda each: each[2], reverse=True))
+        self._has_full_batch = any(_is_full(each[0]) for each in self._queue)
         return len(outcomes), self._stored_records() - records_before

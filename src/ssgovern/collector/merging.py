@@ -32,7 +32,7 @@ def merged(
     """Merge one or more partials into an answer. Raises NotFoundError for an unknown trace."""
     since_ms, until_ms = min(p.since_ms for p in partials), max(p.until_ms for p in partials)
     step_s = max(partial.step_s for partial in partials)
-    missing = [*missing, *dict.fromkeys(partial.gap for partial in partials if partial.gap)]
+    missing = [*missing, *{each.gap.id: each.gap for each in partials if each.gap}.values()]
     if isinstance(query, queries.CallsQuery):
         tallies = [each for partial in partials for each in partial.calls]
         # Start the range no earlier than the first stored call. Nothing is known about the time

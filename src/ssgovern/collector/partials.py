@@ -5,6 +5,7 @@ The partials from several collectors can be merged without any loss of accuracy.
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
 from typing import Any
 
 from pydantic import BaseModel
@@ -20,6 +21,7 @@ from ssgovern.capabilities.telemetry.answers import (
     TelemetryLoss,
     TraceSpan,
 )
+from ssgovern.capabilities.telemetry.gaps import HELD_MS
 from ssgovern.capabilities.telemetry.rule_counts import RuleCounts
 from ssgovern.collector import span_reads
 from ssgovern.collector.log_answers import around
@@ -86,7 +88,7 @@ class PartialAnswer(BaseModel):
     notable: list[records.NotableTrace] = []
     thinned_until_ms: int = 0
     gap: MissingCollector | None = None
-    """Set if rows may be missing, because of overload or because a shared store is partly down.
+    """Set if rows may be missing, because of overload, an outage, or a store that is partly down.
 
     It names the collector or store, and the reason. Answers list it among the missing collectors.
     """
@@ -134,6 +136,8 @@ def _read(
                 partial.routes = read_routes(counts, scope, query)
                 # A collector does not know what it refused or missed before it started.
                 partial.gaps = [(0, state.started_ms), *writer.gaps.periods]
+            elif not (query.focus.is_counting or isinstance(query, queries.OutcomesQuery)):
+                partial.gap = _outages(writer, state, scope)
         case queries.SignsQuery():
             partial.signs = read_signs(counts, scope, query)
         case queries.SamplesQuery():
@@ -182,6 +186,26 @@ def _read(
             update = {"losses": read_losses(counts, scope), "namespaces": namespaces}
             partial.collectors = [state.model_copy(update=update)]
     return partial
+
+
+def _outages(
+    writer: TelemetryWriter, state: CollectorState, scope: QueryScope
+) -> MissingCollector | None:
+    """Name the times of a range in which this collector was down, which would look like calm."""
+    down_ms = [
+        (1000 * since_s, 1000 * until_s)
+        for since_s, until_s in writer.counts.outages or ()
+        if 1000 * since_s - HELD_MS < scope.until_ms and scope.since_ms < 1000 * until_s
+    ]
+    if not down_ms:
+        return None
+    (since_ms, until_ms), earlier = down_ms[-1], len(down_ms) - 1
+    reason = f"it was down for up to {(until_ms - since_ms) // 1000} s until"
+    reason += f" {datetime.fromtimestamp(until_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
+    if earlier:
+        reason += f" (the last of {earlier + 1} outages)"
+    reason += ", so calls of that time may be missing"
+    return MissingCollector(id=state.id, reason=reason, down_ms=down_ms)
 
 
 def _widen(partial: PartialAnswer, plan: ReadPlan) -> None:

@@ -138,6 +138,7 @@ class Collector:
                     agents = await self._open_skywalking(ports)
                     await ports.enter_async_context(self.membership.registry)
                     await self._join(directory.id, http_port)
+                    await self.intake.note_start()
                     if agents is not None:
                         tasks.create_task(agents.backlog.run(), name="agents")
                         copying = tasks.create_task(agents.registrations.run(), name="addresses")

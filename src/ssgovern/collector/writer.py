@@ -1,11 +1,12 @@
 """Writes incoming telemetry requests to the collector's stores, several requests at a time.
 
 Their spans, logs and applications' metrics are stored first, then their counts and receipts. A
-receipt identifies a request, so that the request is recognised if it is sent again.
+receipt identifies a request, so that the request is recognised if it is sent again. The commit of
+busy senders' requests is *deferred*: they are answered once they are in the journal.
 
-Invariants: a request succeeds only once its counts are durable; a repeated request changes nothing.
-Spans, logs and metrics that cannot be stored are counted as lost and do not fail the request, so
-that its counts are still stored. All methods block and run in one thread.
+Invariants: a request succeeds only once it or its counts are durable; a repeated request changes
+nothing. Spans, logs and metrics that cannot be stored are counted as lost and do not fail the
+request, so that its counts are still stored. All methods block and run in one thread.
 """
 
 from __future__ import annotations
@@ -30,6 +31,7 @@ from ssgovern.collector.ingest.deliveries import (
 from ssgovern.collector.ingest.logs import ArrivalOrder
 from ssgovern.collector.ingest.ordinary import drop_ordinary
 from ssgovern.collector.store.counts import CountStore
+from ssgovern.collector.store.journal import RequestJournal
 from ssgovern.collector.store.levels import DAY_S, HOUR_S
 from ssgovern.collector.store.metrics import MetricStore
 from ssgovern.collector.store.records import RecordStore
@@ -39,6 +41,8 @@ from ssgovern.errors import DiskFullError, PermissionDeniedError, SsGovernError,
 log = logging.getLogger("ssgovern.telemetry")
 
 _GROUP_ROWS_MAX = 50_000
+_DEFERRED_S = 2
+"""The first upkeep after this time commits the deferred requests."""
 _REMEDIES = {
     "cardinality": "calls or samples have too many series: send fewer, or raise telemetry.series",
     "collector-limit": "metrics have too many series: raise telemetry.metrics_series",
@@ -56,6 +60,13 @@ class Stored(NamedTuple):
 
 
 _REPEAT = Stored(is_repeat=True, dropped={})
+
+
+class _Decoded(NamedTuple):
+    delivery: TelemetryDelivery
+    """The request with its plain body."""
+    batch: TelemetryBatch
+    onward: list[ForwardedRequest]
 
 
 class TelemetryWriter:
@@ -77,6 +88,9 @@ class TelemetryWriter:
         self._free_bytes = free_bytes
         self.book = AddressBook()
         self._arrivals = ArrivalOrder()
+        self._journal = RequestJournal(counts.directory)
+        self._deferred: list[_Decoded] | None = None
+        """The requests in the journal; None if they must be read from it."""
         self._unwritten: Counter[LossName] = Counter()
         """Losses that have not been stored yet: requests that were refused, and items that could
         not be forwarded.
@@ -119,61 +133,108 @@ class TelemetryWriter:
         self.totals.lose(losses)
 
     def write(
-        self, deliveries: Sequence[TelemetryDelivery], now_ms: int
+        self, deliveries: Sequence[TelemetryDelivery], now_ms: int, *, may_defer: bool = False
     ) -> list[Stored | SsGovernError]:
         """Store requests from the front of `deliveries`, as many as fit into one commit.
 
         Return the outcome of each request that was taken.
         """
-        decoded: list[TelemetryBatch | SsGovernError] = []
-        onward: dict[int, list[ForwardedRequest]] = {}
+        decoded: list[_Decoded | SsGovernError] = []
         size_bytes = rows = 0
-        # The forwarder may need a row for every line, because it passes on all that is accepted.
-        skips = bool(self._problems[_ORDINARY]) and self._forwarder is None
         for delivery in deliveries:
             if size_bytes >= limits.TELEMETRY_BODY_BYTES_MAX or rows >= _GROUP_ROWS_MAX:
                 break
             try:
                 body = plain_body(delivery)
                 size_bytes += len(body)
-                body, batch = read_delivery(delivery, body, self.book, now_ms, skips=skips)
-                decoded.append(batch)
-                rows += batch.items
-                if self._forwarder is not None:
-                    onward[id(batch)] = self._forwarder.requests_of(delivery, body, batch)
+                decoded.append(request := self._decoded(delivery, body, now_ms))
+                rows += request.batch.items
             except SsGovernError as error:
                 is_denied = isinstance(error, PermissionDeniedError)
                 self.note_refused("denied" if is_denied else "invalid")
                 decoded.append(error.with_traceback(None))
-        batches = [each for each in decoded if isinstance(each, TelemetryBatch)]
+        valid = [each for each in decoded if isinstance(each, _Decoded)]
         try:
-            new = self._commit(batches, now_ms // 1000)
+            deferred = self._recovered()
+            new = self._without_repeats(valid, deferred)
+            if may_defer and self._has_room([*deferred, *new], size_bytes):
+                self._journal.append((each.delivery, now_ms) for each in new)
+                deferred += new
+            else:
+                self._commit([*deferred, *new], now_ms // 1000)
         except SsGovernError as error:
             self._note("counts", error.message)
-            self.note_refused("unstored", len(batches))
+            self.note_refused("unstored", len(valid))
             refusal = UnavailableError(f"the collector cannot store data now: {error.message}")
             return [each if isinstance(each, SsGovernError) else refusal for each in decoded]
-        if self._forwarder is not None:
-            self._forwarder.offer([request for each in new for request in onward[id(each)]])
-        outcomes = {id(each): Stored(is_repeat=False, dropped=each.dropped) for each in new}
+        outcomes = {id(each): Stored(is_repeat=False, dropped=each.batch.dropped) for each in new}
         return [
             each if isinstance(each, SsGovernError) else outcomes.get(id(each), _REPEAT)
             for each in decoded
         ]
 
-    def _commit(self, batches: Sequence[TelemetryBatch], now_s: int) -> list[TelemetryBatch]:
-        """Store the batches that are not duplicates, and return them."""
-        new: list[TelemetryBatch] = []
-        receipts = set[tuple[bytes, int]]()
+    def _decoded(self, delivery: TelemetryDelivery, body: bytes, now_ms: int) -> _Decoded:
+        # The forwarder may need a row for every line, because it passes on all that is accepted.
+        skips = bool(self._problems[_ORDINARY]) and self._forwarder is None
+        body, batch = read_delivery(delivery, body, self.book, now_ms, skips=skips)
+        onward = self._forwarder.requests_of(delivery, body, batch) if self._forwarder else []
+        return _Decoded(delivery._replace(body=body), batch, onward)
+
+    def _recovered(self) -> list[_Decoded]:
+        """Return the deferred requests. After a start or a failed commit, decode them again."""
+        if self._deferred is None:
+            read = []
+            for each, at_ms in self._journal.read():
+                try:
+                    read.append(self._decoded(each, each.body, at_ms))
+                except SsGovernError:
+                    # Another release has accepted it. It must not block all later requests.
+                    self.note_refused("invalid")
+            self._deferred = self._without_repeats(read, ())
+        return self._deferred
+
+    def _without_repeats(
+        self, requests: Sequence[_Decoded], earlier: Sequence[_Decoded]
+    ) -> list[_Decoded]:
+        new, receipts = list[_Decoded](), {each.batch.receipt for each in earlier}
         self.counts.open()
-        for batch in batches:
-            if batch.receipt is not None:
-                if batch.receipt in receipts or self.counts.has_stored(batch.receipt):
-                    continue
-                receipts.add(batch.receipt)
-            new.append(batch)
-        if not new:
-            return new
+        for each in requests:
+            receipt = each.batch.receipt
+            if receipt is None or not (receipt in receipts or self.counts.has_stored(receipt)):
+                receipts.add(receipt)
+                new.append(each)
+        return new
+
+    def _has_room(self, requests: Sequence[_Decoded], more_bytes: int) -> bool:
+        """Whether a commit can wait. A response must name the losses that a problem causes."""
+        return (
+            sum(len(each.batch.spans) for each in requests) < limits.TELEMETRY_ROW_GROUP_ROWS
+            and sum(each.batch.items for each in requests) < _GROUP_ROWS_MAX
+            and self._journal.size_bytes + more_bytes < limits.TELEMETRY_BODY_BYTES_MAX
+            and not any(self._problems.values())
+            and self._free_bytes() >= self._settings.free_bytes
+        )
+
+    def _commit_deferred(self, now_s: int, age_s: int) -> None:
+        try:
+            deferred = self._recovered()
+            if not deferred or abs(now_s - deferred[0].batch.now_ms // 1000) >= age_s:
+                self._commit(deferred, now_s)
+        except SsGovernError as error:
+            self._note("counts", error.message)
+
+    def _commit(self, requests: Sequence[_Decoded], now_s: int) -> None:
+        """Store requests, among which are all deferred ones."""
+        if requests:
+            # Storing changes the batches, so after a failure only the journal is right.
+            self._deferred = None
+            self._store([each.batch for each in requests], now_s)
+            if self._forwarder is not None:
+                self._forwarder.offer([onward for each in requests for onward in each.onward])
+        self._journal.clear()
+        self._deferred = []
+
+    def _store(self, new: Sequence[TelemetryBatch], now_s: int) -> None:
         # Counts are small and are the most important data, so they are still stored until the free
         # disk space falls to half of the configured minimum.
         self._check_space(self._settings.free_bytes // 2)
@@ -189,7 +250,6 @@ class TelemetryWriter:
         self.stored["spans"] += sum(len(each.spans) for each in new)
         self.stored["logs"] += sum(len(each.logs) for each in new)
         self.stored["samples"] += sum(len(each.samples) for each in new)
-        return new
 
     def _write_counts(self, batches: Sequence[TelemetryBatch], now_s: int) -> None:
         self.counts.write(batches, self._unwritten, self.book.learned, now_s)
@@ -249,6 +309,8 @@ class TelemetryWriter:
         """Reopen closed stores, apply retention, roll up, and store the number of refusals."""
         settings = self._settings
         self._maintained_s = now_s
+        # This comes before the pruning of receipts, which a journal may need after a long outage.
+        self._commit_deferred(now_s, _DEFERRED_S)
         since_s = now_s - limits.TELEMETRY_DROPPING_S
         self._dropped_s = {why: at_s for why, at_s in self._dropped_s.items() if at_s > since_s}
         self.totals.expire(now_s)
@@ -275,6 +337,8 @@ class TelemetryWriter:
 
     def close(self) -> None:
         """Stop forwarding, record how many items were not forwarded, and close the stores."""
+        if self._deferred:
+            self._commit_deferred(self._deferred[-1].batch.now_ms // 1000, 0)
         if self._forwarder is not None:
             self._forwarder.close()
             if self._maintained_s:

@@ -57,7 +57,7 @@ def serve(directory: Path, use: Callable[[Any], None]) -> tuple[int, list[str]]:
 
     with closing(Stores(directory)) as stores, ThreadPoolExecutor(1) as thread:
         asyncio.run(run(Intake(stores.writer, thread, lambda: NOW_MS)))
-        return stores.writer.stored["spans"], asked
+    return stores.writer.stored["spans"], asked
 
 
 def test_calls_of_any_size_and_compression_are_stored(

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import gzip
 import json
+import random
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -15,6 +17,7 @@ import grpc
 import httpx
 import pytest
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
+from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import ExportMetricsServiceRequest
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import (
     ExportTraceServiceRequest,
     ExportTraceServiceResponse,
@@ -259,14 +262,82 @@ def test_only_a_long_queue_is_strained_by_waiting(
     assert {bool(each.dropped) for each in outcomes} == {is_shed}
 
 
-def test_metrics_are_refused_before_the_requests_that_hold_counts(stores: Stores) -> None:
+def test_samples_arrive_while_spans_are_refused(stores: Stores) -> None:
+    """Only the application's own metrics are left out then, and they count as lost."""
+    point = {"gauge": {"data_points": [{"time_unix_nano": AT_MS * 10**6, "as_int": 7}]}}
+    metrics = [{"name": name, **point} for name in ("jvm.thread.count", "carts.open")]
+    resource = {"attributes": key_values({"service.name": "orders"})}
+    group = {"resource": resource, "scope_metrics": [{"metrics": metrics}]}
+    body = ExportMetricsServiceRequest(resource_metrics=[group]).SerializeToString()
+
+    async def run(intake: Intake) -> Any:
+        writing = asyncio.create_task(intake.run())
+        with intake.room("report") as reserve:
+            reserve(limits.TELEMETRY_QUEUE_BYTES_MAX * 4 // 5)
+            with pytest.raises(OverloadedError), intake.room("traces"):
+                pytest.fail("spans were admitted")
+            with intake.room("metrics"):
+                stored = await intake.store(TelemetryDelivery("metrics", body))
+        await cancelled(writing)
+        return stored.dropped
+
     with ThreadPoolExecutor(1) as thread:
-        intake = Intake(stores.writer, thread, lambda: NOW_MS)
-        with intake.room("traces") as reserve:
-            reserve(limits.TELEMETRY_QUEUE_BYTES_MAX // 2 + 1)
-            with intake.room("logs"), pytest.raises(OverloadedError), intake.room("metrics"):
-                pytest.fail("metrics were admitted")
-    assert not stores.writer.gaps.periods
+        assert asyncio.run(run(Intake(stores.writer, thread, lambda: NOW_MS))) == {"overload": 1}
+    [runtime] = stores.ask(q.RuntimesQuery()).runtimes
+    assert [(each.name, each.value) for each in runtime.samples] == [("jvm.thread.count", 7)]
+    assert not stores.ask(q.AppMetricsQuery()).metrics
+
+
+@pytest.mark.parametrize("is_compressed", [False, True])
+@pytest.mark.parametrize("signal", ["traces", "logs"])
+def test_a_full_batch_ends_the_gathering(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, signal: Any, is_compressed: bool
+) -> None:
+    """A small request waits for others, but only until a batch of 512 arrives."""
+    monkeypatch.setattr(limits, "TELEMETRY_GATHER_SMALL_MS", 3_600_000)
+    monkeypatch.setattr(intake_module, "_REQUEST_WAIT_MS", 3_600_000)
+    monkeypatch.setattr(intake_module, "_SILENCE_S", 3_600)
+    ids = [random.Random(each).getrandbits(128) for each in range(512)]
+    body = spans_of("a", *(span(**of(each)) for each in ids))
+    if signal == "logs":
+        body = lines_of(*(("an order was paid", 9, each) for each in ids))
+    body = gzip.compress(body) if is_compressed else body
+
+    async def run(intake: Intake) -> None:
+        writing = asyncio.create_task(intake.run())
+        await intake.store(TelemetryDelivery("report", report("a")))
+        small = asyncio.create_task(intake.store(TelemetryDelivery("report", report("b"))))
+        assert not (await asyncio.wait([small], timeout=0.05))[0]
+        await intake.store(TelemetryDelivery(signal, body, is_compressed=is_compressed))
+        await small
+        await cancelled(writing)
+
+    with closing(Stores(tmp_path)) as stores, ThreadPoolExecutor(1) as thread:
+        asyncio.run(asyncio.wait_for(run(Intake(stores.writer, thread, lambda: NOW_MS)), 60))
+
+
+def test_counts_of_an_outage_are_incomplete_also_after_further_restarts(tmp_path: Path) -> None:
+    """The first start is no outage, and neither is a time without traffic."""
+
+    def down_s(stores: Stores, query: Any) -> list[tuple[int, ...]]:
+        periods = (e for each in stores.ask(query).missing for e in each.down_ms)
+        return [tuple((ms - NOW_MS) // 1000 for ms in each) for each in periods]
+
+    with closing(Stores(tmp_path)) as stores:
+        stores.writer.counts.note_start(NOW_MS // 1000)
+        stores.maintain(later_s=60)
+        stores.maintain(later_s=5)
+        stores.send("report", report("web", calls=[calls("orders", [0.01])]))
+        assert not down_s(stores, q.TopologyQuery())
+    for start_s in (100, 700):
+        with closing(Stores(tmp_path, NOW_MS + 1000 * start_s)) as stores:
+            stores.writer.counts.note_start(stores.now_ms // 1000)
+            stores.maintain(later_s=120)
+            assert down_s(stores, q.TopologyQuery())[0] == (65, 101)
+            assert not down_s(stores, q.TopologyQuery(since="1m"))
+            if start_s == 700:
+                assert down_s(stores, q.ServiceCallsQuery()) == [(65, 101), (220, 701)]
+                assert not down_s(stores, q.OutcomesQuery())
 
 
 def test_a_search_of_an_overloaded_period_says_so(stores: Stores) -> None:

@@ -240,6 +240,7 @@ def test_a_loaded_collector_gathers_a_row_group(
     monkeypatch.setattr(telemetry_limits, "TELEMETRY_COMMIT_MS", 0)
     monkeypatch.setattr(telemetry_limits, "TELEMETRY_GATHER_MS", 60_000)
     monkeypatch.setattr(intake_module, "_SILENCE_S", 60)
+    monkeypatch.setattr(intake_module, "_FULL_BYTES", 1 << 20)
 
     def send(intake: Intake, count: int) -> asyncio.Task[Any]:
         body = spans_of("a", *(span() for _ in range(count)))

@@ -156,7 +156,9 @@ class CountReader:
         """Return None if a collector is too old, since the others' counts would be one-sided."""
         try:
             found = await self._telemetry.ask(self._cluster, query, None)
-            for each in found.missing:
+            # The judge knows of earlier outages from `gaps`.
+            missing = [each for each in found.missing if not each.down_ms]
+            for each in missing:
                 if NO_SUCH_QUERY not in each.reason:
                     raise UnavailableError(f"the collector {each.id} does not answer")
         except UnsupportedTypeError:
@@ -169,7 +171,7 @@ class CountReader:
             self._missing_ms = 0
         if isinstance(found, CallSeriesList) and found.step_ms != limits.ROLLOUT_INTERVAL_MS:
             raise UnavailableError(f"the collector counts in steps of {found.step_ms} ms")
-        return None if found.missing else found
+        return None if missing else found
 
 
 def _scope(namespace: str, since_ms: int, until_ms: int) -> dict[str, Any]:

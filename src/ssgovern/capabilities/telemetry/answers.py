@@ -22,6 +22,9 @@ class MissingCollector(TelemetryBody):
 
     id: str
     reason: str
+    down_ms: list[tuple[int, int]] = Field(
+        default=[], description="if it answers now: the start and end of each time that it was down"
+    )
 
 
 class TelemetryAnswer(TelemetryBody):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-_HELD_MS = 10_000
+HELD_MS = 10_000
 """A sender holds the counts of a call for up to this long."""
 _PERIODS_MAX = 100
 
@@ -16,7 +16,7 @@ class CountGaps:
 
     def add(self, now_ms: int, lasted_ms: int = 0) -> None:
         """Note that requests have not arrived now, or for some time until now."""
-        earlier, since_ms = self.periods, now_ms - lasted_ms - _HELD_MS
+        earlier, since_ms = self.periods, now_ms - lasted_ms - HELD_MS
         if earlier and since_ms <= earlier[-1][1]:
             earlier, since_ms = earlier[:-1], min(since_ms, earlier[-1][0])
         self.periods = (*earlier[1 - _PERIODS_MAX :], (since_ms, now_ms))

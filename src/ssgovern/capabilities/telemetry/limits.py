@@ -6,7 +6,7 @@ TELEMETRY_BODY_BYTES_MAX = 16 << 20
 """Size of one request to a collector, both before and after decompression."""
 TELEMETRY_QUEUE_BYTES_MAX = 64 << 20
 """The total size of the requests that are being received or are waiting to be stored. OTLP requests
-may use only three quarters of it, and those of metrics half.
+may use only three quarters of it, and those of metrics a little more.
 """
 TELEMETRY_REQUESTS_MAX = 16_384
 """The requests that may wait. This lets 5,000 agents outlast a stall of the disk of 5 s."""

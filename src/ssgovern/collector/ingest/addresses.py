@@ -11,12 +11,13 @@ that is valid for one caller only.
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from functools import lru_cache
 from typing import Generic, TypeVar
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.model.hosts import is_loopback
+from ssgovern.sdk.telemetry.abandoned import AbandonedCalls
 
 K = TypeVar("K")
 V = TypeVar("V")
@@ -76,8 +77,12 @@ class AddressBook:
         """When an Envoy proxy last sent a client span, for each of its upstream clusters."""
         self.consuming: RecentTable[tuple[str, str, str], int] = RecentTable(most)
         """When a service last sent a span of its work on a message, for each of its brokers."""
-        self.instance_ids: RecentTable[tuple[str, str, str], str] = RecentTable(most)
-        """The registered id of a process, by its namespace, service and random id."""
+        self.marks: RecentTable[tuple[str, str, str], tuple[str, list[str], int]] = RecentTable(
+            most
+        )
+        """By an agent's namespace, service and id: the starter's two marks, and their time."""
+        self.abandoned: RecentTable[Hashable, AbandonedCalls] = RecentTable(most // 4)
+        """The rule's state for each process that has had an abandoned call."""
         self.registered: Callable[[str, str], str] = lambda _namespace, _address: ""
         """Returns the service that is registered at an address, if the registry is being read.
 

@@ -222,6 +222,10 @@ def _of_resource(resource: Resource, encoded: bytes, check: CheckCount) -> Resou
         encoded = Resource(attributes=attributes_of(cut_texts(texts))).SerializeToString()
     environment = first("deployment.environment.name", "deployment.environment")
     is_production = environment.lower() in _PRODUCTION
+    instance, pid = first("service.instance.id"), first("process.pid")
+    if registered := first("ssg.instance"):
+        # This is the form of the SDK, in which the workers of one instance stay apart.
+        instance = f"{registered}#{pid}" if pid else registered
     # The resources of a Collector's receivers may differ in nothing but their pod.
     is_named = first("telemetry.sdk.name") and first("service.instance.id", "host.name")
     own = sorted(e for e in texts.items() if not (is_named and e[0].startswith(_ADDED_ON_THE_WAY)))
@@ -229,10 +233,10 @@ def _of_resource(resource: Resource, encoded: bytes, check: CheckCount) -> Resou
         first("ssg.namespace"),
         "" if is_production else _NOT_IN_NAMES.sub("-", service_name(environment)),
         service_name(first("service.name")) or "unknown_service",
-        short(first("service.instance.id")),
+        short(instance),
         short(first("service.version")),
         short(first("host.name", "k8s.pod.name", "host.id", "container.id")),
-        first("process.pid"),
+        pid,
         short(first("ssg.lane")),
         encoded,
         hashed(repr(own).encode()),

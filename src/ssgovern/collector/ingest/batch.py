@@ -185,6 +185,8 @@ class TelemetryBatch:
     """The points of applications' own metrics."""
     rules: list[tuple[RuleName, int, tuple[int, ...]]] = field(default_factory=list)
     """The counts of rules, as (name, time in seconds, the counts of a `RulePoint`)."""
+    renamed: dict[tuple[str, str, str], str] = field(default_factory=dict)
+    """The registered id for a namespace, a service and a random id that may be stored already."""
     losses: dict[LossName, int] = field(default_factory=lambda: defaultdict(int))
     denied: str = ""
     """A service whose telemetry was refused because the sender lacks the right; else empty."""

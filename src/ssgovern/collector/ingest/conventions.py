@@ -17,7 +17,7 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 from ssgovern.collector.ingest.attributes import texts_of
 from ssgovern.collector.ingest.batch import service_name, short
 from ssgovern.model import instance_id
-from ssgovern.sdk.calls.records.counts import NOT_MODIFIED, STATUS_CLASSES
+from ssgovern.sdk.calls.records.counts import ABANDONED, NOT_MODIFIED, STATUS_CLASSES
 from ssgovern.wire.pb.otlp_views_pb2 import SpanFieldsView
 
 SERVER, CLIENT, PRODUCER, CONSUMER = 2, 3, 4, 5
@@ -30,13 +30,17 @@ _MESSAGING = ("messaging.operation.type", "messaging.operation", "messaging.oper
 _WAITS = ("receive", "poll", "settle")
 _HOST = ("server.address", "net.peer.name", "network.peer.address", "net.peer.ip")
 _PORT = ("server.port", "net.peer.port", "network.peer.port")
-_METHOD = ("http.request.method", "http.method", "db.operation.name", "db.operation")
+_HTTP_METHOD, _RPC_SYSTEM = (
+    ("http.request.method", "http.method"),
+    ("rpc.system", "rpc.system.name"),
+)
+_METHOD = (*_HTTP_METHOD, "db.operation.name", "db.operation")
 _ROUTE = ("http.route", "url.template", "messaging.destination.name", "messaging.destination")
 _STATUS = ("http.response.status_code", "http.status_code")
 _RPC_STATUS = ("rpc.grpc.status_code", "rpc.response.status_code")
 _URL = ("url.full", "http.url")
 INCOMING_KEYS = (
-    *(*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, *_CLUSTER),
+    *(*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, *_RPC_SYSTEM, *_CLUSTER),
     *("rpc.service", "rpc.method", "ssg.lane", "error.type"),
 )
 OUTGOING_KEYS = (*INCOMING_KEYS, *_PEER, *_DATABASE, _BROKER, _TASK, *_MESSAGING, *_HOST, *_PORT)
@@ -88,10 +92,20 @@ class SpanCall(NamedTuple):
     is_wait: bool
     """Whether a consumer's span would cover its wait for messages, not its work on them."""
     has_caller_left: bool
+    has_error_type: bool
+    protocol: str
+    """`http`, or the system of an RPC, such as `dubbo`, or the broker. Empty for a database."""
 
     def outcome_class(self, *, failed: bool, is_incoming: bool) -> int:
-        """Return the status class under which the call counts. `failed` is the span's status."""
+        """Return the status class under which the call counts. `failed` is the span's status.
+
+        The class may be `ABANDONED`, which the caller must settle.
+        """
         if not self.status_class:
+            # Java's agent gives a cancelled exchange an `error.type`, but does not mark it failed.
+            is_left = self.has_caller_left or (self.has_error_type and not failed)
+            if is_left and self.protocol == "http":
+                return ABANDONED
             return (5 if is_incoming else 0) if failed else 2
         # A client's span fails with every 4xx, and a stream's when its reader leaves.
         is_hidden = failed and self.status_class < 4 and not self.has_caller_left
@@ -120,6 +134,8 @@ def _call_of(naming: bytes) -> SpanCall:
     address = _address(host, int(port) if port.isdecimal() else None)
     peer = first(_PEER) or (system and "@".join(filter(None, (system, address)))) or broker
     rpc = "/".join(filter(None, (first(("rpc.service",)), first(("rpc.method",)))))
+    protocol = first(_RPC_SYSTEM).removeprefix("apache_") or broker
+    protocol = protocol or (first(_HTTP_METHOD) and "http")
     return SpanCall(
         service_name(peer),
         address,
@@ -132,7 +148,9 @@ def _call_of(naming: bytes) -> SpanCall:
         "" if cluster.startswith("inbound|") else service_name(cluster),
         bool(system),
         first(_MESSAGING) in _WAITS,
-        bool(_LEFT(first(("error.type",)))),
+        bool(_LEFT(error_type := first(("error.type",)))),
+        bool(error_type),
+        "" if system else protocol,
     )
 
 

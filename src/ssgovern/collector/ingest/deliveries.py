@@ -63,6 +63,8 @@ class TelemetryDelivery(NamedTuple):
     is_compressed: bool = False
     sender: str = ""
     """The IP address from which it came."""
+    is_samples_only: bool = False
+    """Whether applications' metrics are left out, because the queue is long."""
 
 
 def plain_body(delivery: TelemetryDelivery) -> bytes:
@@ -102,7 +104,7 @@ def batch_of(
         case "logs":
             read_logs(body, delivery.namespace, batch, book)
         case "metrics":
-            read_metrics(body, delivery.namespace, batch, book)
+            read_metrics(body, delivery.namespace, batch, book, skips=delivery.is_samples_only)
         case "report":
             read_report(body, batch, book)
     if batch.denied and not batch:

@@ -6,6 +6,7 @@ import hashlib
 import json
 from collections.abc import Mapping
 from itertools import chain
+from json.encoder import encode_basestring
 from operator import itemgetter
 from typing import Literal, NamedTuple
 
@@ -68,12 +69,15 @@ def add_log(
     """
     emitter: Emitter = batch.emitters[emitter_id]
     whole, given = log_text.without_colours(log.body), log.attributes
-    body, attributes = log_text.cut(whole), cut_texts(given)
+    # Most lines have no attribute but their logger's name, and encoding that costs the most.
+    document = _of_logger(given["logger"]) if len(given) == 1 and "logger" in given else ""
+    body, attributes = log_text.cut(whole), given if document else cut_texts(given)
     if body != whole or attributes != given:
         batch.lose(emitter, "logs", "cut")
     stack = attributes.get("exception.stacktrace") or body
     if "\n" in stack and "exception.type" not in attributes:
-        attributes = log_text.exception_in(log_text.without_colours(stack)) | attributes
+        attributes = {**log_text.exception_in(log_text.without_colours(stack)), **attributes}
+        document = ""
     severity = min(max(log.severity, 0), 24) or _severity_in(body, attributes)
     hi, lo = TRACE_ID.unpack(log.trace_id) if len(log.trace_id) == 16 else (0, 0)
     time_us = batch.time_us(emitter, "logs", log.time_us)
@@ -93,9 +97,13 @@ def add_log(
             severity,
             short(log.lane),
             body,
-            _encode(attributes) if attributes else "{}",
+            document or (_encode(attributes) if attributes else "{}"),
         )
     )
+
+
+def _of_logger(name: str) -> str:
+    return f'{{"logger": {encode_basestring(name)}}}' if name == short(name) else ""
 
 
 def _severity_in(body: str, attributes: Mapping[str, str]) -> int:
@@ -119,7 +127,7 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressB
         if not count:
             continue
         emitter, described = emitter_of(resource.resource, namespace, batch)
-        emitter, lane = under_registered_id(emitter, book), described.lane
+        emitter, lane = under_registered_id(emitter, book, batch)[0], described.lane
         if not batch.admits(emitter, "logs", count):
             continue
         emitter_id = batch.note_emitter(emitter)
@@ -143,13 +151,15 @@ def read_logs(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressB
                 time_us = batch.time_us(emitter, "logs", time_ns // 1000 or batch.now_ms * 1000)
                 batch.counted_lines.append((time_us, emitter_id))
                 continue
-            batch.check_attributes(len(pairs := record.attributes))
-            attributes = logger | texts_of(pairs[:], batch.check_attributes)
+            attributes = logger
+            if pairs := record.attributes:
+                batch.check_attributes(len(pairs))
+                attributes = logger | texts_of(pairs[:], batch.check_attributes)
             time_us = time_ns // 1000
             fields = LogFields(
                 time_us or batch.now_ms * 1000,
                 record.severity_number or log_text.severity_of(record.severity_text),
-                _body_of(record, batch),
+                record.body.string_value or _body_of(record, batch),
                 record.trace_id,
                 record.span_id,
                 attributes.get("ssg.lane", lane),
@@ -194,5 +204,5 @@ class ArrivalOrder:
 def _body_of(record: LogRecord, batch: TelemetryBatch) -> str:
     body = record.body
     # Shippers send a line as bytes if it is not UTF-8.
-    text = body.string_value or log_text.decoded(body.bytes_value)
+    text = log_text.decoded(body.bytes_value)
     return text or text_of(body, batch.check_attributes) or record.event_name

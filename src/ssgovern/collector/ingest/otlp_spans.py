@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import hashlib
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from typing import NamedTuple
 
 from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 from opentelemetry.proto.trace.v1.trace_pb2 import ResourceSpans
@@ -16,13 +17,13 @@ from opentelemetry.proto.trace.v1.trace_pb2 import ResourceSpans
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallView
 from ssgovern.capabilities.telemetry.peers import EMBEDDED, WAITING
+from ssgovern.collector.ingest.abandoned import CountedCalls, settled
 from ssgovern.collector.ingest.addresses import AddressBook
 from ssgovern.collector.ingest.attributes import cut_span, emitter_of
 from ssgovern.collector.ingest.batch import (
     CELL_MIN,
     FAILED_CLASSES,
     CallHistogram,
-    CallKey,
     Emitter,
     TelemetryBatch,
     service_name,
@@ -35,10 +36,12 @@ from ssgovern.collector.ingest.conventions import (
     address_in_url,
     call_of,
 )
-from ssgovern.collector.ingest.instance_names import under_registered_id
+from ssgovern.collector.ingest.instance_names import marks_in, under_registered_id
 from ssgovern.collector.ingest.own_ports import calls_own_port
 from ssgovern.collector.ingest.span_groups import CallTraits, SpanGroup, group_spans
 from ssgovern.collector.ingest.span_table import SPAN, column_of
+from ssgovern.sdk.calls.records.counts import ABANDONED
+from ssgovern.sdk.telemetry.messages import CallKind
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb.otlp_views_pb2 import EncodedSpansView
 
@@ -70,6 +73,12 @@ _GO_HTTP = "go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
 When it wraps a whole router, it writes the route only into the span's name. The span names of other
 libraries are not used as routes, because some of them hold the raw path.
 """
+_GO_CANCELLED = b"context canceled"
+"""Go names a cancellation only in the message of the span's status."""
+_REACTOR_CLIENT, _NETTY = "io.opentelemetry.reactor-netty-1.0", "io.opentelemetry.netty-4.1"
+"""Spring's blocking clients cancel their exchange with Reactor Netty once they have the response,
+so Java's agent calls every answered call cancelled. A reactive server's cancellations are real.
+"""
 _CALLER, _CALLEE = int(CallView.CALLER_SPANS), int(CallView.CALLEE_SPANS)
 
 
@@ -84,7 +93,7 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
     digest.update(body)
     batch.receipt = digest.digest()[:16], 0
     views = decode(EncodedSpansView, body).resources
-    has_thresholds, has_go = b"ot=" in body, _GO_HTTP.encode() in body
+    has_thresholds = b"ot=" in body
     # Use `[:]`, because slicing is several times as fast as protobuf's iterator.
     for resource, view in zip(whole[:], views[:], strict=True):
         batch.check_groups(len(scopes := view.scopes))
@@ -99,12 +108,15 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
             if len(body) > 2 * limits.TELEMETRY_ATTRIBUTES_MAX:
                 _check_attributes(resource, batch)
             encodings = [each for spans in of_scopes for each in spans[:]]
-            emitter = under_registered_id(emitter, book, encodings)
-            names_routes = has_go and any(e.scope.name == _GO_HTTP for e in resource.scope_spans)
+            emitter, counted = under_registered_id(emitter, book, batch, marks_in(body, encodings))
+            names = [each.scope.name for each in resource.scope_spans[:]]
+            answered: Collection[bytes] = ()
+            if _REACTOR_CLIENT in names and _NETTY not in names:
+                answered = set(of_scopes[names.index(_REACTOR_CLIENT)])
+            traits = _SenderTraits(described.lane, _GO_HTTP in names, counted, answered)
             by_weight = _by_weight(resource, encodings) if has_thresholds else {1.0: encodings}
             for weight, some in by_weight.items():
-                spans = _EmitterSpans(emitter, described.lane, batch, book, some, weight)
-                spans.add_all(names_routes=names_routes)
+                _EmitterSpans(emitter, traits, batch, book, some, weight).add_all()
 
 
 def _by_weight(resource: ResourceSpans, encodings: list[bytes]) -> dict[float, list[bytes]]:
@@ -148,13 +160,24 @@ def _first_word(name: str) -> str:
     return word.upper() if is_operation else ""
 
 
+class _SenderTraits(NamedTuple):
+    """How the spans of one process are read."""
+
+    default_lane: str
+    is_go: bool
+    counted: Collection[str]
+    """The protocols whose calls the process's starter counts, so that their spans must not."""
+    answered: Collection[bytes]
+    """The spans whose cancellation means that the call was answered."""
+
+
 class _EmitterSpans:
     """Adds the spans of one process to a batch, a group at a time."""
 
     def __init__(
         self,
         emitter: Emitter,
-        default_lane: str,
+        sender: _SenderTraits,
         batch: TelemetryBatch,
         book: AddressBook,
         encodings: list[bytes],
@@ -162,21 +185,20 @@ class _EmitterSpans:
     ) -> None:
         self._emitter, self._emitter_id = emitter, batch.note_emitter(emitter)
         self._own = emitter.namespace, emitter.service
-        self._default_lane, self._batch, self._book = default_lane, batch, book
+        self._sender, self._default_lane = sender, sender.default_lane
+        self._batch, self._book = batch, book
+        self._calls: CountedCalls = []
         self._encodings, self._weight = encodings, weight
         self._unjoined = 0 if len(encodings) <= _ALL_JOINED_MAX else _UNJOINED_BITS
         self._has_large = max(map(len, encodings)) > limits.TELEMETRY_RECORD_BYTES_MAX
-        self._proxied: list[tuple[Sequence[int], str, CallKey, CallHistogram]] = []
+        self._proxied: list[tuple[Sequence[int], str, CallKind, CallHistogram]] = []
         """The server spans of an Envoy proxy, kept until `_count_proxied` counts their calls.
 
-        Each group has the span ids, the upstream cluster, the `CallKey` and the latency histogram.
+        Each group has the span ids, the upstream cluster, the `CallKind` and the latency histogram.
         """
 
-    def add_all(self, *, names_routes: bool) -> None:
-        """Store every span, and count the calls.
-
-        If `names_routes` is set, a server span without a route gets the route from its name.
-        """
+    def add_all(self) -> None:
+        """Store every span, and count the calls."""
         groups, invalid, corrected = self._grouped(self._encodings)
         if invalid or corrected:
             self._batch.lose(self._emitter, "spans", "invalid", invalid)
@@ -195,9 +217,11 @@ class _EmitterSpans:
             elif kind == CLIENT and call.is_database and not (call.route or call.method):
                 for route, some in self._split(traits, group, _first_word):
                     self._add_outgoing(traits, some, named_route=route)
+            elif kind == CLIENT and call.protocol == "http" and not call.status_class:
+                self._add_unanswered(traits, group)
             elif kind in (CLIENT, PRODUCER):
                 self._add_outgoing(traits, group)
-            elif kind == SERVER and names_routes and not call.route:
+            elif kind == SERVER and self._sender.is_go and not call.route:
                 for route, some in self._split(traits, group, _path_in):
                     self._add_incoming(traits, some, route)
             elif kind == CONSUMER and not traits[2] and set(group[1]) == {_POLL}:
@@ -210,6 +234,22 @@ class _EmitterSpans:
             self._add_waits(traits, group)
         if self._proxied:
             self._count_proxied()
+        for kind_of_call, histogram in settled(self._calls, self._emitter_id, self._book):
+            self._count(kind_of_call, histogram)
+
+    def _count(self, kind: CallKind, histogram: CallHistogram) -> None:
+        (namespace, own), batch = self._own, self._batch
+        is_incoming, peer, route, method, status, lane, version, _, _ = kind
+        if is_incoming:
+            # Only one view of a service is shown, so calls that its starter misses must join it.
+            view = int(CallView.CALLEE) if self._sender.counted else _CALLEE
+            name = namespace, peer, own, route, method, status, lane, version, view
+            batch.add_attempts(name, self._emitter.served_as, histogram)
+        else:
+            name = namespace, own, peer, route, method, status, lane, "", _CALLER
+            if status in FAILED_CLASSES:
+                batch.add_own_signs(self._emitter, "dependencies", _CALLER, histogram)
+        batch.add_calls(name, histogram)
 
     def _grouped(self, encodings: list[bytes]) -> tuple[dict[CallTraits, SpanGroup], int, int]:
         plausible, now_us = self._batch.plausible_us, self._batch.now_ms * 1000
@@ -240,7 +280,7 @@ class _EmitterSpans:
         numbers, _, _, histogram, joined = group
         own, lane, version = self._own, lane or self._default_lane, self._emitter.version
         status_class = call.outcome_class(failed=failed, is_incoming=True)
-        name = own[0], peer, own[1], route, method, status_class, lane, version, _CALLEE
+        name = CallKind(True, peer, route, method, status_class, lane, version)  # noqa: FBT003
         if kind == SERVER:
             for parent in filter(None, joined):
                 self._book.on_server_span(parent, own, self._batch.now_ms)
@@ -250,9 +290,9 @@ class _EmitterSpans:
             self._book.consuming.put((*own, peer), self._batch.now_ms)
             self._batch.add_own_signs(self._emitter, "jobs", _CALLEE, histogram)
         self._batch.add_own_signs(self._emitter, "traced", _CALLEE, histogram)
-        self._batch.add_attempts(name, self._emitter.instance, histogram)
-        self._batch.add_calls(name, histogram)
-        self._store(traits, group, peer, route, lane)
+        if call.protocol not in self._sender.counted:
+            self._calls.append((name, histogram))
+        self._store((kind, failed or status_class == ABANDONED, naming), group, peer, route, lane)
 
     def _add_waits(self, traits: CallTraits, group: SpanGroup) -> None:
         """Add spans that waited for messages. Their duration is no latency.
@@ -270,11 +310,22 @@ class _EmitterSpans:
             for (time_s, _), count in group[3].items():
                 instant[time_s, CELL_MIN] = instant.get((time_s, CELL_MIN), 0) + count
             status, version = 5 if failed else 2, self._emitter.version
-            name = own[0], call.peer, own[1], call.route, "", status, lane, version, _CALLEE
+            name = CallKind(True, call.peer, call.route, "", status, lane, version)  # noqa: FBT003
             batch.add_own_signs(self._emitter, "jobs", _CALLEE, instant)
-            batch.add_attempts(name, self._emitter.instance, instant)
-            batch.add_calls(name, instant)
+            self._calls.append((name, instant))
         self._store(traits, group, call.peer, WAITING, lane)
+
+    def _add_unanswered(self, traits: CallTraits, group: SpanGroup) -> None:
+        """Add HTTP calls without a status, some of whose outcomes only the whole span shows."""
+        by_class: dict[int | None, list[bytes]] = {}
+        for each in group[2]:
+            is_answered = not traits[1] and each in self._sender.answered
+            is_left = self._sender.is_go and _GO_CANCELLED in each
+            by_class.setdefault(2 if is_answered else ABANDONED if is_left else None, []).append(
+                each
+            )
+        for status_class, some in by_class.items():
+            self._add_outgoing(traits, self._grouped(some)[0][traits], status_class=status_class)
 
     def _add_outgoing(
         self,
@@ -282,8 +333,9 @@ class _EmitterSpans:
         group: SpanGroup,
         url_address: str | None = None,
         named_route: str = "",
+        status_class: int | None = None,
     ) -> None:
-        _, failed, naming = traits
+        kind, failed, naming = traits
         peer, address, route, method, _, lane, cluster, is_database, *_ = call = call_of(naming)
         _, _, encodings, histogram, joined = group
         (namespace, service), lane = self._own, lane or self._default_lane
@@ -299,25 +351,23 @@ class _EmitterSpans:
             for span_id in joined:
                 peer = self._book.on_client_span(span_id, place, now_ms)
         elif not peer and url_address is None:
-            self._split_by_url(traits, encodings)
+            self._split_by_url(traits, encodings, status_class)
             return
-        if peer:
-            status_class = call.outcome_class(failed=failed, is_incoming=False)
-            if failed and peer.partition("@")[0] in _REDIS and _PROBE(route):
-                status_class = 4
-            if status_class in FAILED_CLASSES:
-                self._batch.add_own_signs(self._emitter, "dependencies", _CALLER, histogram)
-            name = namespace, service, peer, route, method, status_class, lane, "", _CALLER
-            self._batch.add_calls(name, histogram)
-        self._store(traits, group, peer, route, lane)
+        status_class = status_class or call.outcome_class(failed=failed, is_incoming=False)
+        if failed and peer.partition("@")[0] in _REDIS and _PROBE(route):
+            status_class = 4
+        if peer and call.protocol not in self._sender.counted:
+            name = CallKind(False, peer, route, method, status_class, lane, "")  # noqa: FBT003
+            self._calls.append((name, histogram))
+        self._store((kind, failed or status_class == ABANDONED, naming), group, peer, route, lane)
 
-    def _split_by_url(self, traits: CallTraits, encodings: list[bytes]) -> None:
+    def _split_by_url(self, traits: CallTraits, encodings: list[bytes], status: int | None) -> None:
         """Add client spans that name no callee, grouping them by the address in their URL."""
         by_address: dict[str, list[bytes]] = {}
         for each in encodings:
             by_address.setdefault(address_in_url(each), []).append(each)
         for address, some in by_address.items():
-            self._add_outgoing(traits, self._grouped(some)[0][traits], address)
+            self._add_outgoing(traits, self._grouped(some)[0][traits], address, "", status)
 
     def _store(
         self, traits: CallTraits, group: SpanGroup, peer: str, route: str, lane: str
@@ -339,10 +389,10 @@ class _EmitterSpans:
         twice.
         """
         (namespace, proxy), book, now_ms = self._own, self._book, self._batch.now_ms
-        for span_ids, cluster, (_, _, _, route, method, status, lane, _, _), calls in self._proxied:
+        for span_ids, cluster, served, calls in self._proxied:
             place = namespace, cluster, proxy
             if now_ms - (book.spawning.get(place) or 0) >= _SPAWNING_MS:
                 for span_id in span_ids:
                     callee = book.on_client_span(span_id, place, now_ms)
-                name = namespace, proxy, callee, route, method, status, lane, "", _CALLER
-                self._batch.add_calls(name, calls)
+                name = served._replace(is_incoming=False, peer=callee, version="")
+                self._calls.append((name, calls))

@@ -6,13 +6,14 @@ calls, because the report itself contains the exact counts.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from typing import Any, Literal
 
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.answers import CallView, Sign
+from ssgovern.capabilities.telemetry.answers import CallView
+from ssgovern.collector.ingest.abandoned import settled
 from ssgovern.collector.ingest.addresses import AddressBook
 from ssgovern.collector.ingest.attributes import attributes_of, cut_span
 from ssgovern.collector.ingest.batch import (
@@ -39,12 +40,14 @@ from ssgovern.collector.ingest.samples import add_sample
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import check_name
 from ssgovern.sdk.calls.records import counts
+from ssgovern.sdk.telemetry.messages import CallKind
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _COUNT_MAX = 1 << 40
 """The highest count accepted: far above any real count, but low enough for sums to fit 64 bits."""
 _LOSSES = ("calls", "spans", "logs", "samples")
+_STANDING: tuple[Literal["ejected", "waiting"], ...] = ("ejected", "waiting")
 
 
 def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
@@ -68,7 +71,7 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
     skew_ms = batch.now_ms - report.sent_ms
     if not report.sent_ms or abs(skew_ms) <= limits.TELEMETRY_SKEW_MS:
         skew_ms = 0
-    _add_counts(report, emitter, skew_ms, batch)
+    _add_counts(report, emitter, skew_ms, batch, book)
     emitter_id = batch.note_emitter(emitter)
     for span in report.spans:
         _add_span(span, emitter_id, skew_ms, batch, book)
@@ -103,34 +106,36 @@ def _emitter_of(report: pb.TelemetryReport) -> Emitter:
 
 
 def _add_counts(
-    report: pb.TelemetryReport, emitter: Emitter, skew_ms: int, batch: TelemetryBatch
+    report: pb.TelemetryReport,
+    emitter: Emitter,
+    skew_ms: int,
+    batch: TelemetryBatch,
+    book: AddressBook,
 ) -> None:
-    own_instance = emitter.served_as
-    for calls in report.calls:
-        view = CallView.CALLEE if calls.is_incoming else CallView.CALLER
-        name, histogram = _name_of(calls, emitter, view), _histogram(calls, emitter, skew_ms, batch)
-        if calls.is_incoming:
-            batch.add_attempts(name, own_instance, histogram)
-            if calls.method == counts.TASK_METHOD:
+    counted = [
+        (_kind_of(calls, part), _histogram(calls, emitter, skew_ms, batch))
+        for part in ("calls", "retried", "attempts")
+        for calls in getattr(report, part)[:]
+    ]
+    # The Spring starter leaves it to the collector to settle abandoned calls.
+    for kind, histogram in settled(counted, report.reporter, book):
+        name = _name_of(kind, emitter)
+        if kind.part == "attempts":
+            batch.add_attempts(name, kind.instance, histogram)
+            continue
+        if kind.is_incoming:
+            batch.add_attempts(name, emitter.served_as, histogram)
+            if kind.method == counts.TASK_METHOD:
                 batch.add_own_signs(emitter, "jobs", name.view, histogram)
-        elif name.status_class in FAILED_CLASSES:
+        elif kind.part == "calls" and name.status_class in FAILED_CLASSES:
             batch.add_own_signs(emitter, "dependencies", name.view, histogram)
         batch.add_calls(name, histogram)
-    for calls in report.retried:
-        name = _name_of(calls, emitter, CallView.RETRIED)
-        batch.add_calls(name, _histogram(calls, emitter, skew_ms, batch))
-    for calls in report.attempts:
-        name = _name_of(calls, emitter, CallView.CALLER)
-        batch.add_attempts(name, _instance_of(calls), _histogram(calls, emitter, skew_ms, batch))
-    standing: dict[Sign, Iterable[pb.ReportedCalls]] = {
-        "ejected": report.ejected,
-        "waiting": report.waiting,
-    }
-    for sign, some in standing.items():
-        for calls in some:
-            name = _name_of(calls, emitter, CallView.CALLER)
-            at = name.namespace, name.callee, _instance_of(calls), name.version
-            batch.add_signs((*at, sign, name.view), _histogram(calls, emitter, skew_ms, batch))
+    for sign in _STANDING:
+        for calls in getattr(report, sign):
+            kind = _kind_of(calls, sign)
+            at = emitter.namespace, kind.peer, kind.instance, kind.version
+            histogram = _histogram(calls, emitter, skew_ms, batch)
+            batch.add_signs((*at, sign, int(CallView.CALLER)), histogram)
 
 
 def _add_rule(each: pb.ReportedRule, emitter: Emitter, skew_ms: int, batch: TelemetryBatch) -> None:
@@ -152,23 +157,29 @@ def _add_rule(each: pb.ReportedRule, emitter: Emitter, skew_ms: int, batch: Tele
     batch.rules.append((name, time_us // 1_000_000, counted))
 
 
-def _instance_of(calls: pb.ReportedCalls) -> str:
-    return OTHER if calls.instance == counts.OTHER else short(calls.instance)
-
-
-def _name_of(calls: pb.ReportedCalls, emitter: Emitter, view: CallView) -> CallName:
-    peer = service_name(calls.peer)
-    return CallName(
-        emitter.namespace,
-        emitter.service if view.is_callers else peer,
-        peer if view.is_callers else emitter.service,
+def _kind_of(calls: pb.ReportedCalls, part: Any) -> CallKind:
+    status = calls.status_class
+    return CallKind(
+        calls.is_incoming and part == "calls",
+        service_name(calls.peer),
         short(calls.route),
         short(calls.method),
-        min(calls.status_class, 5),
+        status if status == counts.ABANDONED else min(status, 5),
         short(calls.lane),
         short(calls.version),
-        int(view),
+        part,
+        OTHER if calls.instance == counts.OTHER else short(calls.instance),
     )
+
+
+def _name_of(kind: CallKind, emitter: Emitter) -> CallName:
+    if kind.is_incoming:
+        caller, callee, view = kind.peer, emitter.service, CallView.CALLEE
+    else:
+        caller, callee = emitter.service, kind.peer
+        view = CallView.RETRIED if kind.part == "retried" else CallView.CALLER
+    described = kind.route, kind.method, kind.status_class, kind.lane, kind.version
+    return CallName(emitter.namespace, caller, callee, *described, int(view))
 
 
 def _histogram(

@@ -14,14 +14,15 @@ from opentelemetry.proto.collector.metrics.v1.metrics_service_pb2 import (
 )
 from opentelemetry.proto.metrics.v1.metrics_pb2 import AGGREGATION_TEMPORALITY_DELTA
 
+from ssgovern.capabilities.telemetry.metric_answers import ANY_METRIC
 from ssgovern.collector.ingest.addresses import AddressBook
 from ssgovern.collector.ingest.attributes import (
     emitter_of,
     labels_text,
     point_attributes,
 )
-from ssgovern.collector.ingest.batch import Emitter, SampleName, TelemetryBatch, short
-from ssgovern.collector.ingest.instance_names import under_registered_id
+from ssgovern.collector.ingest.batch import Emitter, LossName, SampleName, TelemetryBatch, short
+from ssgovern.collector.ingest.instance_names import MARK, under_registered_id
 from ssgovern.collector.ingest.metrics import ProcessMetrics
 from ssgovern.wire.codec import decode
 
@@ -36,6 +37,7 @@ flags and not about a language runtime.
 _TIMES = ("process.cpu.time", "jvm.gc.pause.sum", "process.runtime.jvm.gc.duration.sum")
 """These are stored in seconds. Micrometer and early Java agents send them in smaller units."""
 _PER_SECOND = {"ms": 1e3, "milliseconds": 1e3, "microseconds": 1e6, "ns": 1e9, "nanoseconds": 1e9}
+_SKIPPED = LossName("", "", ANY_METRIC, "overload")
 _VALUE_MAX = 1e100
 """The limit on a sample's value: far above any real one, but low enough that sums stay finite."""
 
@@ -82,8 +84,13 @@ def _add(
     batch.samples.append((SampleName(*source, labels), time_ms, value, is_total))
 
 
-def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch, book: AddressBook) -> None:
-    """Add the points of an OTLP request. Raises InvalidArgumentError, LimitExceededError."""
+def read_metrics(
+    body: bytes, namespace: str, batch: TelemetryBatch, book: AddressBook, *, skips: bool = False
+) -> None:
+    """Add the points of an OTLP request. Raises InvalidArgumentError, LimitExceededError.
+
+    With `skips`, applications' metrics are left out, unless they are deltas, which never catch up.
+    """
     resources = decode(ExportMetricsServiceRequest, body).resource_metrics
     batch.check_groups(len(resources))
     for resource in resources:
@@ -98,23 +105,31 @@ def read_metrics(body: bytes, namespace: str, batch: TelemetryBatch, book: Addre
         if not metrics:
             continue
         sender, described = emitter_of(resource.resource, namespace, batch)
-        emitter = under_registered_id(sender, book)
         count = sum(len(points.data_points) or 1 for *_, points in metrics)
-        if not batch.admits(emitter, "samples", count):
+        if not batch.admits(sender, "samples", count):
             continue
+        marked = next((e[-1].data_points[-1:] for e in metrics if e[1].name == MARK), ())
+        stated = marked[0].attributes if marked else ()
+        emitter, counted = under_registered_id(sender, book, batch, stated)
         deltas = [each[-1] for each in metrics if _is_delta(each[2], each[-1])]
         own = ProcessMetrics(
             batch, sender, described.identity, emitter.instance, has_deltas=bool(deltas)
         )
         # Micrometer's deltas end with its last whole step, up to a minute before its gauges.
         timed = deltas or [each[-1] for each in metrics]
-        own.add_export(max((p.time_unix_nano for e in timed for p in e.data_points[:1]), default=0))
-        for scope_name, metric, kind, _ in metrics:
+        if keeps_own := bool(deltas) or not skips:
+            times_ns = (point.time_unix_nano for each in timed for point in each.data_points[:1])
+            own.add_export(max(times_ns, default=0))
+        for scope_name, metric, kind, points in metrics:
             name = metric.name
+            if name == MARK or ("jvm" in counted and name.startswith("jvm.")):
+                continue
             if name.startswith(_OF_MACHINES + _OF_RUNTIMES) or _OF_OLD_RUNTIMES.match(name):
                 _add_points(batch, emitter, metric, kind)
-            else:
+            elif keeps_own:
                 own.add(scope_name, metric, kind)
+            else:
+                batch.losses[_SKIPPED] += len(points.data_points)
     if any(each.is_delta for each in batch.metrics):
         # Unlike a total, a delta would count twice if its request were sent again.
         source = repr((namespace, batch.machine_of(""))).encode()

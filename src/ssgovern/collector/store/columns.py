@@ -168,6 +168,7 @@ def append_columns(
         return
     batch = ColumnBatch(types, columns)
     try:
-        connection.from_arrow(batch).insert_into(table)
+        # DuckDB finds the variable by its name. A relation would be bound twice.
+        connection.execute(f"insert into {table} from batch")
     finally:
         batch.release_unread()

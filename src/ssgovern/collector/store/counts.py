@@ -36,6 +36,7 @@ from ssgovern.collector.ingest.batch import (
     TelemetryBatch,
     add_histogram,
 )
+from ssgovern.collector.ingest.span_table import Column
 from ssgovern.collector.store.columns import append_columns
 from ssgovern.collector.store.database import Connection, Database, Row, append
 from ssgovern.collector.store.levels import (
@@ -53,6 +54,9 @@ FIRST_CALL = "first call"
 """The name under which the table `marks` stores the time of the earliest call."""
 ORIGIN = "origin "
 """A mark with this prefix has the id of another directory whose counts are in this file."""
+_ALIVE, _DOWN = "alive", "down "
+"""The marks of a recent time at which the collector ran, and of the end of each outage."""
+_ALIVE_EVERY_S, _OUTAGES_MAX = 60, 100
 NAME_USED_S = 2 * DAY_S + HOUR_S
 """How long a numeric id can stay in use, counted from its `since_s` in the tables of names.
 
@@ -115,6 +119,8 @@ _DIGEST_KEPT_S = 600
 _SIGNS_KEPT_S = HOUR_S
 """Longer than the baseline of a rollout and than any window of an alarm."""
 _REPORTER_KEPT_S = 7 * DAY_S
+_APPENDED_ROWS_MAX = 200
+"""More rows are written faster as columns."""
 _WAL_BYTES = 16 << 20
 FIRST_NUMBER = 1 << 32
 """The value at which serial numbers and ids start.
@@ -184,7 +190,19 @@ class CountStore:
         self._digests: RecentTable[bytes, int]
         self._totals: RecentTable[SampleName, _Total] = RecentTable(series_max)
         self._rolled_s: dict[str, int] = {}
-        self._pruned_s = 0
+        self._pruned_s = self._ran_s = 0
+        self.outages: tuple[tuple[int, int], ...] | None = None
+        """The start and end, in seconds, of the latest times without this collector. It is None
+        until `note_start`, and is replaced whole, for other threads.
+        """
+
+    def note_start(self, now_s: int) -> None:
+        """Note that senders can reach the collector again. The next `maintain` stores that."""
+        down = {k.removeprefix(_DOWN): v for k, v in self._marks.items() if k.startswith(_DOWN)}
+        outages = [(since_s, int(until)) for until, since_s in down.items()]
+        if 0 < self._ran_s <= now_s:
+            outages.append((self._ran_s, now_s + 1))
+        self.outages = tuple(sorted(outages)[-_OUTAGES_MAX:])
 
     def open(self) -> None:
         """Open or create the file now, rather than at its first use."""
@@ -209,6 +227,7 @@ class CountStore:
             return max(value or 0 for (value,) in connection.execute(sql).fetchall())
 
         self._marks = marks_of(connection)
+        self._ran_s = max(self._marks.get(_ALIVE, 0), highest("time_s", "receipts"))
         rolled = (self._marks.get(f"rolled {each.name}", 0) for each in ROLLED)
         written = highest("serial", *(f"{table}_10s" for table in _ROLL))
         self._serial = max(written, *rolled, FIRST_NUMBER)
@@ -273,14 +292,15 @@ class CountStore:
             connection.begin()
             for table, names in self._names.tables.items():
                 append(connection, table, names.new)
-            append_columns(connection, "calls_10s", (int,) * len(calls), calls)
-            append_columns(connection, "attempts_10s", (int,) * len(attempts), attempts)
-            append_columns(connection, "samples_10s", _SAMPLE, [*zip(*samples, strict=True)])
-            append(connection, "rules_10s", rules)
-            append(connection, "signs", [(*key, count) for key, count in signs.items()])
-            append(connection, "losses", [(now_s, *name, count) for name, count in lost.items()])
-            append_columns(connection, "receipts", (int, bytes, int), columns)
+            self._append(connection, "calls_10s", (int,) * len(calls), calls)
+            self._append(connection, "attempts_10s", (int,) * len(attempts), attempts)
+            self._append(connection, "samples_10s", _SAMPLE, [*zip(*samples, strict=True)])
+            self.database.append("rules_10s", rules)
+            self.database.append("signs", [(*key, count) for key, count in signs.items()])
+            self.database.append("losses", [(now_s, *name, n) for name, n in lost.items()])
+            self._append(connection, "receipts", (int, bytes, int), columns)
             self._rename(connection, renames)
+            self._rename_instances(connection, [e for b in batches for e in b.renamed.items()])
             first_s = min(calls.time_s, default=math.inf)
             if first_s < self._marks.get(FIRST_CALL, math.inf):
                 self._set_mark(connection, FIRST_CALL, int(first_s))
@@ -291,6 +311,14 @@ class CountStore:
             self._totals.put(name, total)
         for sender, sequence in sorted(receipts):
             self._receipts_like(sequence).put(sender, sequence)
+
+    def _append(
+        self, connection: Connection, table: str, types: tuple[type, ...], columns: Sequence[Column]
+    ) -> None:
+        if columns and len(columns[0]) > _APPENDED_ROWS_MAX:
+            append_columns(connection, table, types, columns)
+        else:
+            self.database.append(table, [*zip(*columns, strict=True)])
 
     def _numbered_calls(
         self, batches: Sequence[TelemetryBatch]
@@ -373,6 +401,18 @@ class CountStore:
                 [*places, list(renames.values()), int(CallView.CALLER_SPANS)],
             )
 
+    def _rename_instances(
+        self, connection: Connection, renames: Sequence[tuple[tuple[str, str, str], str]]
+    ) -> None:
+        """Move the samples that processes sent before their registered ids were known."""
+        if renames:
+            connection.execute(
+                "update sample_names n set instance = r.new from (select unnest(?) as namespace,"
+                " unnest(?) as service, unnest(?) as old, unnest(?) as new) r"
+                " where n.namespace = r.namespace and n.service = r.service and n.instance = r.old",
+                [*map(list, zip(*((*key, new) for key, new in renames), strict=True))],
+            )
+
     # --- upkeep ----------------------------------------------------------------------------
 
     @property
@@ -393,6 +433,9 @@ class CountStore:
         for names in self._names.tables.values():
             names.expire(now_s)
         with self.database.writing() as connection:
+            if self.outages is not None and self._rolled_s.get(_ALIVE) != now_s // _ALIVE_EVERY_S:
+                self._note_alive(connection, self.outages, now_s)
+                self._rolled_s[_ALIVE] = now_s // _ALIVE_EVERY_S
             if self._rolled_s.get("sums") != now_s // _SUM_EVERY_S:
                 self._sum(connection)
                 self._rolled_s["sums"] = now_s // _SUM_EVERY_S
@@ -406,6 +449,18 @@ class CountStore:
                 self._pruned_s = now_s
             if self.disk_bytes > bytes_max and self._used_bytes(connection) > bytes_max:
                 self._shrink(connection, now_s)
+
+    def _note_alive(
+        self, connection: Connection, outages: Sequence[tuple[int, int]], now_s: int
+    ) -> None:
+        marks = {f"{_DOWN}{until_s}": since_s for since_s, until_s in outages}
+        connection.begin()
+        for name in [e for e in self._marks if e.startswith(_DOWN) and e not in marks]:
+            connection.execute("delete from marks where name = ?", [name])
+            del self._marks[name]
+        for name, value in (marks.items() | {(_ALIVE, now_s)}) - self._marks.items():
+            self._set_mark(connection, name, value)
+        connection.commit()
 
     def _roll(self, connection: Connection, level: str, step_s: int) -> None:
         mark = self._marks.get(f"rolled {level}", 0)

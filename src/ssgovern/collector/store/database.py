@@ -56,6 +56,7 @@ class Database:
             "storage_compatibility_version": "v1.4.0",
         }
         self._connection: Connection | None = None
+        self._appenders: dict[str, Any] = {}
         self._readers: list[Connection] = []
         self._is_paused = False
         self._changed = threading.Condition()
@@ -83,8 +84,23 @@ class Database:
             self._connection = connection
         return connection
 
+    def append(self, table: str, rows: Sequence[Row]) -> None:
+        """Like the function `append`, inside `writing`, for a table that most commits add to.
+
+        Its appender stays open, because opening one costs a third of a small commit.
+        """
+        assert self._connection is not None, "`writing` has opened it"
+        if rows:
+            if table not in self._appenders:
+                self._appenders[table] = self._connection.appender(table)
+            self._appenders[table].append_rows(rows)
+            self._appenders[table].flush()
+
     def close(self) -> None:
         """End all reads and close the files."""
+        # An appender would write the rows of a failed transaction when it ends.
+        while self._appenders:
+            self._appenders.popitem()[1].clear()
         with self._changed:
             connection, self._connection = self._connection, None
             while self._readers:

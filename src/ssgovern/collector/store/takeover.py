@@ -16,6 +16,7 @@ from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.collector.store.counts import FIRST_CALL, ORIGIN, CountStore, marks_of
 from ssgovern.collector.store.database import Connection, Database
 from ssgovern.collector.store.directory import CollectorDirectory
+from ssgovern.collector.store.journal import RequestJournal
 from ssgovern.collector.store.levels import DAY_S
 from ssgovern.collector.store.metrics import MetricStore
 from ssgovern.errors import ConfigError, StorageFailedError
@@ -36,6 +37,8 @@ def take_over(old: CollectorDirectory, new: Path, settings: TelemetrySettings, n
                 if ORIGIN + old.id not in marks_of(connection):
                     _add_rows(connection, source.database, ORIGIN + old.id)
             Path(source.database.path).unlink()
+        (journal := RequestJournal(new)).read()
+        journal.append(RequestJournal(old.path).read())
         _move_records(old.path / "records", new / "records")
         shutil.rmtree(old.path)
     except (StorageFailedError, duckdb.Error, OSError) as error:
