@@ -12,6 +12,7 @@ from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.telemetry.alarms.commands
+    import ssgovern.capabilities.telemetry.alarms.review
     import ssgovern.capabilities.telemetry.changes.commands
     import ssgovern.capabilities.telemetry.child
     import ssgovern.capabilities.telemetry.commands.queries
@@ -38,6 +39,7 @@ def _describe() -> Capability[here.service.TelemetryService, here.settings.Telem
             "telemetry-writer": ("telemetry-write",),
             "telemetry-collector": ("read", "register", "telemetry-collect"),
         },
+        item_review=lambda: here.alarms.review.review,
         implied_rights=lambda: here.rights.implied_rights,
         settings=lambda: here.settings.TelemetrySettings,
         service=lambda: here.service.TelemetryService,
