@@ -93,7 +93,7 @@ def readings_of(samples: Iterable[tuple[str, str, float]]) -> Readings:
     """
     found: dict[str, dict[str, list[tuple[Labels, float]]]] = defaultdict(dict)
     for name, labels, value in samples:
-        keys = _keys_in(labels) if name.startswith(("system.", "jvm.memory.")) else ""
+        keys = _keys_in(labels) if name.startswith(("system.", "jvm.")) else ""
         found[name].setdefault(keys, []).append((labels_of(labels), value))
     return {name: some[min(some, key=lambda e: (len(e), e))] for name, some in found.items()}
 
@@ -125,6 +125,16 @@ def _sums(*names: str, by: str = "") -> list[QuantitySource]:
 
 def _is(state: str) -> Callable[[Labels], bool]:
     return lambda labels: _state(labels) in ("", state)
+
+
+def _pools(name: str, area: str) -> QuantitySource:
+    """Split a JVM's memory by `jvm.memory.pool.name`. SkyWalking's agent names no pools."""
+    return _sum(name, lambda labels: _state(labels) == area and "name" in labels, by="name")
+
+
+def _heap_limit(samples: Labelled) -> dict[str, float]:
+    """Add up the pools' limits. Both generations of ZGC give that of the whole heap."""
+    return {"": sum({value for labels, value in samples if _state(labels) == "heap"})}
 
 
 def _busy(samples: Labelled) -> dict[str, float]:
@@ -231,6 +241,11 @@ _SOURCES: dict[str, Sequence[QuantitySource]] = {
         *(_sum(e, _is("heap")) for e in ("jvm.memory.used", "process.runtime.jvm.memory.usage")),
         *_HEAPS,
     ],
+    "heap_limit": [QuantitySource(("jvm.memory.limit",), _heap_limit)],
+    "live_heap": [_sum("jvm.memory.used_after_last_gc", _is("heap"))],
+    "heap_pools": [_pools("jvm.memory.used", "heap")],
+    "live_pools": [_pools("jvm.memory.used_after_last_gc", "heap")],
+    "other_pools": [_pools("jvm.memory.used", "non_heap")],
     "gc": [
         *_sums("cpython.gc.pause", "dotnet.gc.pause.time"),
         *(_sum(f"{name}.sum", _is_pause) for name in _GC_HISTOGRAMS),

@@ -265,6 +265,25 @@ def test_machines_and_runtimes_are_paged_apart(
     assert "host-1" in page.partition('id="tm-runtimes"')[0]
 
 
+def test_one_jvm_has_charts_of_its_pools(tmp_path: Path) -> None:
+    """Several JVMs share the charts of their totals. ZGC names the heap's limit twice."""
+    pools = {"ZGC Young Generation": "heap", "ZGC Old Generation": "heap", "Metaspace": "non_heap"}
+    samples = [
+        {"time_ms": now_ms() - 20_000, "name": f"jvm.memory.{name}", "value": size}
+        | {"labels": {"jvm.memory.pool.name": pool, "jvm.memory.type": area}}
+        for name, size in (("used", 9e6), ("used_after_last_gc", 1e6), ("limit", 2**30))
+        for pool, area in pools.items()
+    ]
+    with closing(Stores(tmp_path, now_ms())) as stores:
+        for instance in "ab":
+            stores.send("report", report("cart", instance=instance, samples=samples))
+        both, one = (Visitor(stores).page(f"/samples?service=cart{e}") for e in ("", "&instance=a"))
+    assert [each in both for each in ("Heap after collection", "Heap by pool")] == [True, False]
+    assert "choose an instance" in both
+    assert [one.count(f'title="{each}"') for each in pools] == [2, 2, 1]
+    assert re.search(r"of 1(\.0+)?\sGi?B", one)
+
+
 def test_a_new_service_has_its_true_rate(stores: Stores) -> None:
     """By default, the time before a service's first call does not lower its rate."""
     visitor = Visitor(stores)

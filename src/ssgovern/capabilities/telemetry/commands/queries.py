@@ -521,7 +521,7 @@ async def status(target: Target, /, **given: object) -> None:
         _table((*heads, "STATE"), rows)
         for each in collectors:
             if advice := short_history(each, now_ms):
-                click.echo(visible(f"\n{advice.problem}: {advice.remedy}"))
+                click.echo("\n" + visible(f"{advice.problem}: {advice.remedy}"))
         losses = [
             [each["id"], loss["service"], loss["what"], loss["why"], str(loss["count"])]
             for each in collectors

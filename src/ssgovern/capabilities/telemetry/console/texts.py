@@ -229,7 +229,10 @@ _TEXTS = {
         "SDK 会对所在机器和进程采样。使用 OpenTelemetry 时，请开启运行时指标。",
     ),
     "stale": Text("last seen", "最后上报"),
-    "unsampled": Text("no samples of the machine", "没有机器的采样"),
+    "unsampled": Text(
+        "no samples of the machine: use the SDK, the starter in full mode, or ss-govern run",
+        "没有机器的采样：请使用 SDK、完整模式的 starter 或 ss-govern run",
+    ),
     "senders_left_out": Text(
         "{machines} machines and {runtimes} processes with less load are not shown: enter a"
         " service to see its own.",
@@ -256,6 +259,10 @@ _TEXTS = {
     "lag": Text("Event-loop lag", "事件循环延迟"),
     "threads": Text("Threads or goroutines", "线程或协程"),
     "heap": Text("Heap", "堆"),
+    "live_heap": Text("Heap after collection", "GC 后的堆"),
+    "heap_pools": Text("Heap by pool", "堆的各内存池"),
+    "live_pools": Text("Heap by pool, after collection", "GC 后堆的各内存池"),
+    "other_pools": Text("Pools outside the heap", "非堆内存池"),
     "collections": Text("Garbage collections", "GC 次数"),
     "longest_pause": Text("Longest GC pause", "最长 GC 停顿"),
     "files": Text("Open files", "打开的文件"),

@@ -99,16 +99,19 @@ async def fill_charts(visit: PageVisit) -> None:
     changed = None
     if wanted["service"]:
         changed = await changes_in(visit, window, wanted["service"], MARKS_MAX)
-        rows, shown = _rows(runtimes, window, measures.RUNTIME_COLUMNS[:1]), measures.OF_RUNTIMES
+        rows = _rows(runtimes, window, measures.RUNTIME_COLUMNS[:1])
+        shown = [each for each in measures.OF_RUNTIMES if len(rows) == 1 or not each.has_parts]
+        own = measures.RUNTIME_LIMITS if len(rows) == 1 else {}
         charts, is_cut = await _charts(visit, window, scope, rows, shown, marks_of(visit, changed))
     else:
         machines = (await visit.ask(MachinesQuery(**scope, top=1))).machines
         rows = _rows(machines if wanted["machine"] else (), window, ())
+        own = measures.CONTAINER_LIMITS
         charts, is_cut = await _charts(visit, window, scope, rows, measures.OF_MACHINES)
     if not charts:
         visit.show("charts", "no_samples")
         return
-    own = {} if wanted["service"] else measures.CONTAINER_LIMITS
+    is_cut |= len(rows) > 1 and "jvm.memory.used" in rows[0].readings
     visit.show("charts", "sample_charts", charts, is_cut, rows[0].readings, own, changed)
     recent = TimeWindow(window.until_ms - 900_000, window.until_ms)
     latest = await visit.ask(RuntimesQuery(**visit.scope(recent) | wanted, top=_SENDERS_MAX))
@@ -208,7 +211,8 @@ def _lines(
         readings = readings_of(steps[instance, time_ms])
         source = measure.quantity.source(readings)
         for line, value in source.lines(readings).items() if source else ():
-            lines.setdefault(instance or line, []).append((time_ms, value * measure.scale))
+            name = line if measure.has_parts else instance or line
+            lines.setdefault(name, []).append((time_ms, value * measure.scale))
     return dict(lines)
 
 

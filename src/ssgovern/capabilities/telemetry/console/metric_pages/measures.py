@@ -20,6 +20,8 @@ class Measure(NamedTuple):
     unit: ChartUnit
     high: float = float("inf")
     of: str = ""
+    has_parts: bool = False
+    """Whether its lines are parts of one process, so that several processes do not fit a chart."""
 
     @property
     def quantity(self) -> Quantity:
@@ -60,6 +62,10 @@ OF_RUNTIMES = (
     Measure("lag", formats.DURATIONS, high=200),
     Measure("threads", formats.COUNTS),
     Measure("heap", formats.SIZES),
+    Measure("live_heap", formats.SIZES),
+    Measure("heap_pools", formats.SIZES, has_parts=True),
+    Measure("live_pools", formats.SIZES, has_parts=True),
+    Measure("other_pools", formats.SIZES, has_parts=True),
     Measure("collections", formats.RATES),
     Measure("longest_pause", formats.DURATIONS),
     Measure("files", formats.COUNTS),
@@ -67,5 +73,8 @@ OF_RUNTIMES = (
     Measure("load", formats.FULL_SHARES),
     Measure("breakers", formats.COUNTS),
     Measure("ejected", formats.COUNTS),
+)
+RUNTIME_LIMITS = dict.fromkeys(
+    ("heap", "live_heap"), Measure("bytes", formats.SIZES, of="heap_limit")
 )
 MACHINE_COLUMNS, RUNTIME_COLUMNS = OF_MACHINES[:6], OF_RUNTIMES[:5]
