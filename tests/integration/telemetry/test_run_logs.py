@@ -108,3 +108,20 @@ def test_a_terminal_stays_one_and_nothing_waits_for_a_collector() -> None:
             shown += os.read(screen, 1 << 16)
     os.close(screen)
     assert (process.returncode, shown == wanted) == (0, True)
+
+
+def test_otel_starts_the_program_without_a_node_but_never_beside_another_endpoint(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """The other endpoint would receive the token."""
+    server, pipes = f"127.0.0.1:{free_port()}", dict.fromkeys(("stdout", "stderr"), subprocess.PIPE)
+    program = "import os; print(os.environ['OTEL_EXPORTER_OTLP_ENDPOINT'])"
+    with run(server, program, "--otel", "--timeout", "0.2", **pipes) as process:
+        output, errors = process.communicate(timeout=60)
+    assert output == b"http://127.0.0.1:4318\n"
+    assert b"cannot look for a collector" in errors
+    monkeypatch.setenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "https://vendor.example")
+    with run(server, program, "--otel", **pipes) as process:
+        output, errors = process.communicate(timeout=60)
+    assert not output
+    assert b"unset OTEL_EXPORTER_OTLP_TRACES_ENDPOINT" in errors

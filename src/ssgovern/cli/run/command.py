@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import signal
 from contextlib import suppress
 from dataclasses import replace
@@ -12,6 +13,7 @@ import click
 from ssgovern.capabilities.configuration.commands.files import ConfigFile, ConfigFiles, config_files
 from ssgovern.cli.connection import ConnectionReport
 from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.run import opentelemetry
 from ssgovern.cli.run.checks import CheckSchedule, Readiness, parse_check
 from ssgovern.cli.run.lifetime import announcer, first, keep_registered
 from ssgovern.cli.run.program import Program
@@ -36,6 +38,7 @@ Examples:
   ss-govern run payments -p 443 --check https://localhost:8443/healthz -- ./payments
   ss-govern run web -p 80 --log-file '/var/log/nginx/*.log' -- nginx -g 'daemon off;'
   ss-govern run web --port 8080 --proxy -- java -jar web.jar
+  ss-govern run web -p 8080 --otel -- java -javaagent:opentelemetry-javaagent.jar -jar web.jar
 It is registered when the port answers and the check succeeds. SIGTERM, SIGQUIT and Ctrl-C first
 take it out of traffic; the program gets the signal once all subscribers have applied that.
 A second signal skips the wait. Other signals are forwarded immediately.
@@ -151,6 +154,12 @@ def _encoding(_context: click.Context, _option: click.Parameter, name: str) -> s
     help="Collect the program's output.  [default: unless OpenTelemetry exports its logs]",
 )
 @click.option(
+    "--otel",
+    "has_otel",
+    is_flag=True,
+    help="Set OpenTelemetry's variables: a collector, the CA, this command's token, name, version.",
+)
+@click.option(
     "--proxy",
     "has_proxy",
     is_flag=True,
@@ -177,6 +186,7 @@ async def run(
     log_files: tuple[str, ...],
     log_encoding: str,
     output: bool | None,
+    has_otel: bool,
     has_proxy: bool,
     has_xds: bool,
     proxy_port: int | None,
@@ -190,6 +200,8 @@ async def run(
             "which program? It comes last, after two dashes:"
             f" ss-govern run {service} --port {port} -- gunicorn app:app"
         )
+    if has_otel:
+        opentelemetry.check_environment(os.environ)
     parsed = None if check is None else parse_check(check, port)
     readiness = Readiness(port, place.get("host"), parsed, timeout_s=interval_s)
     announce = announcer(target)
@@ -240,8 +252,13 @@ async def run(
                     f"warning: another process already listens on port {port}, and its answers will"
                     " count as the program's. If it is left from an earlier run, stop it"
                 )
+            variables = reporter.variables | beside.variables
+            if has_otel:
+                variables |= await opentelemetry.variables(
+                    registry, target, service, port, place, announce
+                )
             try:
-                pid = program.start(reporter.descriptors, reporter.variables | beside.variables)
+                pid = program.start(reporter.descriptors, variables)
             except OSError as error:
                 announce(f"cannot run {command[0]}: {error.strerror}")
                 missing = isinstance(error, FileNotFoundError)
@@ -249,7 +266,10 @@ async def run(
             async with reporter.watching(pid):
                 schedule = CheckSchedule(interval_s, failures)
                 following = keep_registered(presence, service, readiness, schedule, announce)
-                await first(following, program.ended.wait(), program.stop_requested.wait())
+                warning = [opentelemetry.warn_of_renewals(registry, announce)] if has_otel else []
+                await first(
+                    following, *warning, program.ended.wait(), program.stop_requested.wait()
+                )
                 if not program.ended.is_set():
                     draining = presence.drain(timeout=wait_s, grace=grace_s)
                     await first(draining, program.ended.wait(), program.stop_forced.wait())

@@ -67,7 +67,7 @@ class CollectorFinder:
         while True:
             self.is_doubted = False
             try:
-                await self._refresh(registry)
+                await self.refresh(registry)
             except ClosedError:
                 return
             except SsGovernError as error:
@@ -86,7 +86,8 @@ class CollectorFinder:
                 await asyncio.sleep(pause_s)
                 pause_s = min(1.5 * pause_s, _REFRESH_S_MAX)
 
-    async def _refresh(self, registry: Registry) -> None:
+    async def refresh(self, registry: Registry) -> None:
+        """Ask a node once. Raises SsGovernError."""
         client = registry.capability("telemetry")
         self._credential = client.credential
         local_host = await client.local_host(timeout=_ASK_S)
@@ -115,6 +116,14 @@ async def _accepts(host: str, port: int) -> bool:
         return False
     transport.close()
     return True
+
+
+def read_item(name: str, version: ConfigVersion) -> SettingChanges:
+    """Return the settings in a configuration item. Raises InvalidArgumentError."""
+    given: object = Reader[object](None).read(name, version)
+    if not isinstance(given, dict):
+        raise InvalidArgumentError("publish it with the type properties")
+    return read_settings({str(key): each for key, each in given.items()})
 
 
 class SettingsFeed:
@@ -166,10 +175,7 @@ class SettingsFeed:
                 self._usage.pop(name, None)
                 continue
             try:
-                given: object = Reader[object](None).read(name, version)
-                if not isinstance(given, dict):
-                    raise InvalidArgumentError("publish it with the type properties")
-                self._read[name] = read_settings({str(key): each for key, each in given.items()})
+                self._read[name] = read_item(name, version)
                 self._usage[name] = Usage(version.version, "")
             except InvalidArgumentError as error:
                 fault = f"version {version.version} is ignored: {error.message}"
