@@ -32,6 +32,7 @@ from ssgovern.capabilities.configuration.validating.validation import AS_TEXT
 from ssgovern.errors import InvalidArgumentError, NotFoundError, UnavailableError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.model.copies import FROM_NACOS_LABEL
+from ssgovern.model.namespaces import NAMESPACES_GROUP
 from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.operating.applications import applications_of
@@ -464,6 +465,12 @@ class ItemsFor:
         return response
 
     # --- the node --------------------------------------------------------------------------
+
+    @property
+    def namespaces(self) -> NamespaceDirectory:
+        """The names of all namespaces. Apply the caller's rights before showing them."""
+        directory: NamespaceDirectory = self._backend.services[CONFIG].namespaces
+        return directory
 
     @property
     def _cluster(self) -> ClusterClient:
