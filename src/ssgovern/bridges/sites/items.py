@@ -21,6 +21,7 @@ from ssgovern.bridges.sites.sides import THIS_SITE, selects
 from ssgovern.bridges.sites.status import first_names
 from ssgovern.capabilities.rules.java.dubbo import MAPPING_GROUP
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
+from ssgovern.model.namespaces import NAMESPACES_GROUP
 from ssgovern.protocols.consul.labels import LOCK_INDEX
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.values import ConfigItem
@@ -111,7 +112,8 @@ class SiteItems:
             (group, each.name): each
             for group in ([self._group] if self._group else await site.groups())
             for each in await site.items(group=group)
-            if selects(wanted, group, each.name)
+            # Each site's admins name its namespaces, and a link is no admin.
+            if group != NAMESPACES_GROUP and selects(wanted, group, each.name)
         }
 
     def _report_unmatched(self, wanted: NameFilter, theirs: Collection[tuple[str, str]]) -> None:
