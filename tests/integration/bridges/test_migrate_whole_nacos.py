@@ -140,3 +140,22 @@ def test_a_notice_tells_of_a_conflict_and_of_a_killed_bridge(
         with move.bridge():
             until_heard("SHOP/a has changed on both sides")
         until_heard("WARNING: the bridge to Nacos has stopped")
+
+
+def test_a_name_flows_both_ways_and_keeps_the_mark(move: Move, nacos: SmallNacos) -> None:
+    """Even a name that is an id here arrives, and `-n` still means the namespace with that id."""
+    id_ = move.namespace
+
+    def listed() -> list[list[str]]:
+        return [each.split()[:3] for each in move.run("namespaces", "list").stdout.splitlines()]
+
+    move.sdk.configuration.publish("a", "1")
+    with move.bridge():
+        move.until(lambda: [id_, "Shop", "-"] in listed(), wanted=True)
+        move.run("namespaces", "set", id_, "--name", "Mall", "--production")
+        move.until(lambda: move.old.namespace_names()[id_], "Mall")
+        nacos.namespaces |= {id_: ("Store", ""), "other": (id_, "")}
+        move.until(lambda: [id_, "Store", "yes"] in listed(), wanted=True)
+        move.until(lambda: ["other", id_, "-"] in listed(), wanted=True)
+        assert move.run("config", "get", "a", "-n", id_).stdout == "1"
+        assert f"{id_} is the id of one namespace" in " ".join(move.run("doctor").stdout.split())

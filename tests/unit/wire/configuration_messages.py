@@ -85,6 +85,15 @@ CHUNK = log_pb2.SnapshotChunk(parts=[log_pb2.SnapshotPart(name="config", body=en
 PARTS: dict[str, Message] = {
     "config-groups-request": pb.ListConfigGroupsRequest(namespace="prod", reach=[KEY]),
     "config-groups-response": pb.ListConfigGroupsResponse(groups=["shop"], next_page_token="-"),
+    "config-namespaces-request": pb.ConfigNamespacesRequest(),
+    "config-namespaces-response": pb.ConfigNamespacesResponse(
+        namespaces=["prod"], next_page_token="-"
+    ),
+    "namespace-names-request": pb.NamespaceNamesRequest(fresh=True),
+    "namespace-names-response": pb.NamespaceNamesResponse(
+        namespaces=[{"id": "7c1f", "name": "prod", "description": "shop", "production": True}],
+        home="default",
+    ),
     "config-find-request": pb.FindConfigRequest(
         namespace="prod",
         group="shop",

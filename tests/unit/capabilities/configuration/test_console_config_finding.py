@@ -144,7 +144,7 @@ def test_a_nacos_export_lands_where_nacos_clients_read(site: Guarded) -> None:
     twice = zipped("DEFAULT_GROUP/a", "default/a")
     assert "both have a" in done(site, "import", twice)["detail"]
     typed = zipped("G/a") | {"group": "DEFAULT_GROUP"}
-    assert "not this one" in send(site, "/review/config/import", typed).text
+    assert "dev / default / a" in send(site, "/review/config/import", typed).text
     done(site, "import", zipped("DEFAULT_GROUP/a", "G/b"))
     done(site, "import", zipped("DEFAULT_GROUP/c") | {"keep_groups": "yes"})
     assert listed(page(site, "ns=dev")) == ("dev/DEFAULT_GROUP/c", "dev/G/b", "dev/default/a")

@@ -174,12 +174,12 @@ async def copy(
     every: bool,
     all_groups: bool,
     to_namespace: str | None,
-    to_namespace_name: str | None,
     to_group: str | None,
     dry_run: bool,
     comment: str,
     from_backup: Path | None = None,
     keys_file: str = "",
+    to_namespace_name: str | None = None,
 ) -> int:
     """Copy items to another namespace or group, or from a backup; shows the difference first."""
     if bool(names) == (every or all_groups):

@@ -93,7 +93,7 @@ TEXTS = {
     "compare_secret_differs": Text("The contents differ.", "内容不同。"),
     "compare_secret_keys": Text(
         "The item is secret, so its values are not shown. These keys change: {keys}",
-        "这是机密配置，因此不显示值。将更改以下键：{keys}",
+        "内容是密文，因此不显示值。将更改以下键：{keys}",
     ),
     "compare_promote": Text("Promote the ticked keys to {ns}…", "将勾选的键同步到 {ns}…"),
     "compare_again": Text(

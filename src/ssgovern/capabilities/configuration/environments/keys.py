@@ -7,6 +7,7 @@ because Spring never merges two lists.
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.content.spring_files import (
@@ -57,6 +58,7 @@ def elements(key: str) -> list[str]:
     return _ELEMENT.findall(key)
 
 
+@lru_cache(maxsize=4096)
 def path_of(key: str) -> tuple[str, ...]:
     """Return what all spellings of a flat key have in common. Brackets keep a part as it is."""
     return tuple(e[1:-1] if e[0] == "[" else relaxed(e) for e in elements(key))

@@ -29,7 +29,7 @@ class KeyProblem(Catalog):
     )
     NOT_SECRET = Text(
         "the source is secret, but the destination is not: make that secret first",
-        "来源是机密配置，而目标不是。请先将目标设为机密",
+        "来源是密文，而目标不是。请先将目标设为密文",
     )
     OTHER_SYNTAX = Text(
         "both items must be YAML, both properties or both JSON, with keys at the top",

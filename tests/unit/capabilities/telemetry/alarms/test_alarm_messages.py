@@ -36,6 +36,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     decode,
 )
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.model.namespaces import NamedNamespace, NamespaceNames
 
 NOW_MS = 1_800_000_000_000
 EVENT = AlarmEvent(
@@ -382,3 +383,20 @@ def test_a_heartbeat_is_no_receiver_of_alarms() -> None:
     assert (found.receivers, found.heartbeats["beat"].interval_s) == ({}, 5)
     for wrong in (b"0", b"true", b'"1m"'):
         assert "interval_s must be a number" in parse_receivers(table + wrong).problems[0]
+
+
+def test_a_namespace_is_shown_by_its_name() -> None:
+    """Titles have the name once; the fields that programs read keep the id."""
+    notices = [
+        QueuedNotice(id="1", kind="publishes", namespace="prod", time_ms=NOW_MS, title=(each, each))
+        for each in ("prod: a.yaml changed", "orders is rolled out")
+    ]
+    names = NamespaceNames([NamedNamespace("prod", "线上")])
+    draft = draft_of("webhook", [EVENT, *notices])._replace(names=names)
+    assert [draft.title(each) for each in draft.entries] == [
+        "FIRING warning: busy, 线上/订单",
+        "线上: a.yaml changed",
+        "线上: orders is rolled out",
+    ]
+    fields = messages.document_of(draft, EVENT)
+    assert (fields["namespace"], fields["namespace_name"]) == ("prod", "线上")
