@@ -3,7 +3,7 @@
   <groupId>io.ssgovern</groupId>
   <artifactId>ss-govern-spring-boot-starter</artifactId>
   <version>0.8.0-SNAPSHOT</version>
-  <description>Discovery, lanes, routes and lossless restarts for Spring Cloud</description>
+  <description>Discovery, configuration, traffic rules and telemetry for Spring Cloud</description>
 
   <properties>
     <!-- One jar serves Boot 2.7 on Java 8, and Boot 3 and 4. -->
@@ -121,6 +121,29 @@
       <artifactId>spring-rabbit</artifactId>
       <scope>provided</scope>
     </dependency>
+    <dependency>
+      <groupId>io.micrometer</groupId>
+      <artifactId>micrometer-core</artifactId>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.micrometer</groupId>
+      <artifactId>micrometer-tracing</artifactId>
+      <!-- The BOM of Boot 2 has none. -->
+      <version>1.5.0</version>
+      <scope>provided</scope>
+      <exclusions>
+        <exclusion>
+          <groupId>*</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.logging.log4j</groupId>
+      <artifactId>log4j-core</artifactId>
+      <scope>provided</scope>
+    </dependency>
     <!-- Without it, javac warns about the annotations on Spring's own classes. -->
     <dependency>
       <groupId>com.google.code.findbugs</groupId>
@@ -181,6 +204,7 @@
             <!-- They are optional, and tests/compat runs the real ones. -->
             <exclude>org.springframework.boot:spring-boot-actuator</exclude>
             <exclude>org.apache.dubbo:dubbo</exclude>
+            <exclude>io.micrometer:micrometer-tracing</exclude>
           </classpathDependencyExcludes>
         </configuration>
       </plugin>

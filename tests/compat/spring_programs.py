@@ -39,6 +39,7 @@ _OPTIONAL = {
     "otel": "opentelemetry|bridge-otel",
     "tracing": "micrometer-tracing|context-propagation",
     "spring-retry": "spring-retry",
+    "log4j2": "starter-log4j2|log4j-(core|slf4j2|jul)",
     "resilience4j": "resilience4j",
     "sentinel": "sentinel|alibaba|nacos",
 }
@@ -139,6 +140,8 @@ class SpringSite:
         given |= dict(each.split("=", 1) for each in settings)
         options = *_JVM, f"-Duser.home={self.site.path}"
         arguments = (f"--{name}={value}" for name, value in given.items())
+        # The test suite turns reporting off, but users do not.
+        env = {"SS_GOVERN_REPORT": ""} | env
         return self.start(int(given["server.port"]), java, *options, *command, *arguments, **env)
 
     def probe(
@@ -146,6 +149,8 @@ class SpringSite:
     ) -> Program:
         target = BUILT / release / "target"
         unwanted = [pattern for name, pattern in _OPTIONAL.items() if name not in having.split()]
+        if "log4j2" in having.split():
+            unwanted.append("logback|log4j-to-slf4j|jul-to-slf4j")
         without = re.compile("|".join([_WITHOUT[main], _NEVER, *unwanted]))
         jars = [each for each in target.glob("dependency/*") if not without.search(each.name)]
         path = ":".join(map(str, [target / "classes", *sorted(jars)]))

@@ -8,7 +8,6 @@ from pathlib import Path
 
 import pytest
 from install_spring_config import BUILT
-from install_telemetry import TOOLS, is_installed
 from pages import ROOT
 from spring_programs import START_S, Program, SpringSite, spring_site
 from support.ports import free_port
@@ -47,21 +46,16 @@ def test_the_tutorial_shows_the_examples_settings() -> None:
     assert shown in settings.read_text()
 
 
-@pytest.mark.skipif(not is_installed("java"), reason="OpenTelemetry's agent is not installed")
 def test_every_command_prints_what_the_page_shows(tmp_path: Path) -> None:
-    """The starter and the agent both work with the page's role."""
+    """The starter works with the page's role."""
     (tmp_path / "target").symlink_to(BUILT / "example/target")
-    agent = "opentelemetry-javaagent.jar"
-    (tmp_path / agent).symlink_to(TOOLS / "java" / agent)
     variables = {
         "NODES_HTTP": "127.0.0.1:7421",
         "JAVA_TOOL_OPTIONS": f"-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Duser.home={tmp_path}",
+        "SS_GOVERN_REPORT": "",
         "SS_GOVERN_TELEMETRY_START": "auto",
         "SS_GOVERN_TELEMETRY_HTTP_PORT": str(_OTLP_PORT),
         "SS_GOVERN_TELEMETRY_GRPC_PORT": str(free_port()),
-        # The agent starts much faster with only the web server's instrumentation.
-        "OTEL_INSTRUMENTATION_COMMON_DEFAULT_ENABLED": "false",
-        "OTEL_INSTRUMENTATION_TOMCAT_ENABLED": "true",
     }
     _Reader(tmp_path).follow("en/tutorials/spring-access.md", variables)
 

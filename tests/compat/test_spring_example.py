@@ -102,35 +102,44 @@ def test_a_lane_and_a_rolling_restart(spring: SpringSite, caller: Program) -> No
     gateway.end()
 
 
-@pytest.mark.skipif(not is_installed("java"), reason="OpenTelemetry's agent is not installed")
-def test_rollouts_are_judged_on_the_agent(spring: SpringSite, caller: Program) -> None:
-    """The caller reports nothing, so only the spans of the example can decide."""
-    site = spring.site
+@pytest.mark.parametrize("sender", ["starter", "agent"])
+def test_rollouts_are_judged(spring: SpringSite, caller: Program, sender: str) -> None:
+    """The caller reports nothing, so only the example's starter or its agent can decide."""
+    if sender == "agent" and not is_installed("java"):
+        pytest.skip("OpenTelemetry's agent is not installed")
+    site, first_number = spring.site, 1 if sender == "starter" else 4
+    old, new, broken = (f"v{first_number + each}" for each in range(3))
     collector = CollectorProcess(site.path / "t", site.node.address, log=site.path / "t.log")
     collector.start()
+
+    def start(version: str, *settings: str) -> Program:
+        if sender == "starter":
+            return cart(spring, version, *settings)
+        off = "ssgovern.report.enabled=false"
+        return cart(spring, version, off, *settings, traced_to=collector.port)
 
     def roll_out(version: str, *settings: str) -> tuple[Command, Program]:
         command = site.start("rollout", "start", "cart", "--to", version, *_QUICKLY, "--wait")
         command.says(version)
-        started = cart(spring, version, *settings, traced_to=collector.port)
+        started = start(version, *settings)
         wait_until(lambda: command.process.poll() is not None, command.said, 2 * START_S)
         print(command.said())
         return command, started
 
     try:
-        first = cart(spring, "v1", traced_to=collector.port).registered()
+        first = start(old).registered()
         with Traffic(caller.registered().port, "/template/cart") as traffic:
-            good, _ = roll_out("v2")
+            good, _ = roll_out(new)
             assert good.process.wait() == 0, good.said()
             first.stop()
             traffic.goes_on()
         # The bad version's failures are expected in this traffic.
         with suppress(AssertionError), Traffic(caller.port, "/template/cart") as traffic:
-            bad, _ = roll_out("v3", "cart.stock=misspelt")
+            bad, _ = roll_out(broken, "cart.stock=misspelt")
         assert bad.process.wait() == 1, bad.said()
         assert "fail" in bad.said()
         assert any(status == 500 for status, _ in traffic.answers)
         answers = {get(caller.port, "/template/cart") for _ in range(30)}
-        assert answers == {(200, "cart-v2 stock-base[]")}
+        assert answers == {(200, f"cart-{new} stock-base[]")}
     finally:
         collector.kill()

@@ -335,6 +335,15 @@ def test_a_rule_moves_from_sentinel_to_the_starter(stage: Stage, release: str) -
     stage.clear()
     assert "Resilience4J" in get(new.port, "/breakers")[1]
     assert "Sentinel replaces Resilience4j" in old.said()
+    assert "apply twice" not in new.said()
+
+
+def test_a_data_source_from_code_is_reported(stage: Stage) -> None:
+    """The starter cannot take its rules out of such a source, and says so."""
+    nacos = f"ssgovern.nacos-port={stage.spring.site.node.arguments[-1]}"
+    settings = FULL, nacos, "spring.cloud.sentinel.transport.dashboard=", "probe.own-source=true"
+    program = stage.spring.probe("boot3", "Clients", *settings, having="sentinel").registered()
+    wait_until(lambda: "FlowRuleManager has a data source" in program.said(), program.said)
 
 
 @pytest.mark.skipif(

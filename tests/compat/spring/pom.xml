@@ -142,6 +142,10 @@
           <groupId>org.springframework.retry</groupId>
           <artifactId>spring-retry</artifactId>
         </dependency>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-starter-log4j2</artifactId>
+        </dependency>
       </dependencies>
     </profile>
   </profiles>

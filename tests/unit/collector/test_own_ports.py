@@ -34,6 +34,8 @@ def http(path: str, key: str = "url.full") -> dict[str, str]:
         http("/eureka/apps/delta"),
         http("/ns/prod/ss-govern/watch"),
         http("/v1/traces"),
+        http(f"{_API}/reporting/web"),
+        http("/ssg/v1/report"),
         {"server.address": "node1", "url.full": "http://node1:4318/v1/logs"},
         {"server.address": "node1", "rpc.service": _TRACES, "rpc.method": "Export"},
         {"server.address": "node1", "rpc.system.name": "grpc", "rpc.method": f"{_TRACES}/Export"},

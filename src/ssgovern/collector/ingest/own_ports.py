@@ -17,9 +17,9 @@ _OWN_URL = re.compile(
     rb"""://[^/?]*(?:
     # Kubernetes's paths start alike, so only those that it lacks are listed.
     /api/v1/namespaces/[^/?]+/(?:
-        following/|services\?group=|services/[^/?]+/[^/?]+/instances\b|config/)
+        following/|reporting/|services\?group=|services/[^/?]+/[^/?]+/instances\b|config/)
     # A service may well have the routes /v1/logs and /v1/metrics, but hardly on OTLP's port.
-    |(?:/v1/traces|(?<=:4318)/v1/(?:logs|metrics))\Z
+    |(?:/ssg/v1/report|/v1/traces|(?<=:4318)/v1/(?:logs|metrics))\Z
     |/nacos/v[123]/
     |(?:/ns/[^/?]+)?/ss-govern/watch
     |/eureka/+(?:v2/)?(?:apps|vips|svips)\b

@@ -6,6 +6,7 @@ from importlib import import_module
 
 from ssgovern.errors import ErrorCode
 from ssgovern.protocols.polling import bodies
+from ssgovern.protocols.polling.reporting import GET_REPORTING
 from ssgovern.server.api.http.answers import Answer, Stream
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.operation import FOLLOWING, FORWARDED, Handle, Operation
@@ -52,4 +53,5 @@ OPERATIONS = (
         other_action="register",
         action="read",
     ),
+    GET_REPORTING,
 )

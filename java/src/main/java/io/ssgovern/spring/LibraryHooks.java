@@ -63,7 +63,11 @@ final class LibraryHooks implements ImportSelector {
           "gateways.GatewayAttempts");
     }
     if (Settings.isFull(environment)) {
-      hooks.add("gateways.GatewayAnswers");
+      Collections.addAll(
+          hooks, "gateways.GatewayAnswers", "reporting.Reporter", "clients.FeignOutside");
+      if (isJakarta && ClassUtils.isPresent("org.springframework.http.HttpRequest", null)) {
+        hooks.add("clients.ObservedOutside");
+      }
       if (isJakarta) {
         hooks.add("gateways.MvcGatewayCalls");
       }

@@ -3,6 +3,7 @@ package probe;
 import feign.Retryer;
 import io.ssgovern.spring.CallFallback;
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.concurrent.Callable;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
@@ -10,9 +11,11 @@ import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Supplier;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.annotation.Autowired;
+import org.springframework.boot.ApplicationRunner;
 import org.springframework.boot.SpringApplication;
 import org.springframework.boot.SpringBootConfiguration;
 import org.springframework.boot.autoconfigure.EnableAutoConfiguration;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.cloud.client.circuitbreaker.CircuitBreakerFactory;
 import org.springframework.cloud.client.discovery.DiscoveryClient;
 import org.springframework.cloud.client.loadbalancer.LoadBalanced;
@@ -198,6 +201,22 @@ public class Clients {
   @LoadBalanced
   RestTemplate template() {
     return new RestTemplate();
+  }
+
+  /** Registers a data source as Sentinel's manual shows. Not every release has Sentinel. */
+  @Bean
+  @ConditionalOnProperty("probe.own-source")
+  ApplicationRunner ownSource() {
+    return arguments -> {
+      String sentinel = "com.alibaba.csp.sentinel.";
+      Object property =
+          Class.forName(sentinel + "property.DynamicSentinelProperty")
+              .getConstructor(Object.class)
+              .newInstance(new ArrayList<>());
+      Class.forName(sentinel + "slots.block.flow.FlowRuleManager")
+          .getMethod("register2Property", Class.forName(sentinel + "property.SentinelProperty"))
+          .invoke(null, property);
+    };
   }
 
   @Bean

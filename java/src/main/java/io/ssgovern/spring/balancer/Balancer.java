@@ -142,31 +142,56 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
         call instanceof RequestDataContext ? ((RequestDataContext) call).getClientRequest() : null;
     Endpoint.Chosen forGateway = Endpoint.Chosen.of(sent);
     Attempts attempts = attemptsOf(ofHook, forGateway);
-    Function<Target, Target.Decision> decide =
-        target ->
-            target.decide(
-                caller,
-                context,
-                messageOf(sent, attempts == null ? "" : attempts.ip()),
-                Target.RANDOM);
-    Mono<Target> ready = target(request);
-    if (attempts != null && attempts.decision() == null) {
-      ready =
-          ready.flatMap(
-              target ->
-                  begin(attempts, decide.apply(target), context, request).defaultIfEmpty(target));
+    Call pending = new Call(request, context, attempts, sent, forGateway);
+    return withTarget(request, pending::choose);
+  }
+
+  /** One choice. It builds no chain of operators unless it has to wait, since that is slow. */
+  private final class Call {
+    final Request<?> request;
+    final CallContext context;
+    final Attempts attempts;
+    final RequestData sent;
+    final Endpoint.Chosen forGateway;
+
+    Call(
+        Request<?> request,
+        CallContext context,
+        Attempts attempts,
+        RequestData sent,
+        Endpoint.Chosen forGateway) {
+      this.request = request;
+      this.context = context;
+      this.attempts = attempts;
+      this.sent = sent;
+      this.forGateway = forGateway;
     }
-    return ready.map(
-        target -> {
-          Endpoint chosen =
-              attempts == null
-                  ? chooseOnce(decide.apply(target), call)
-                  : chooseNext(attempts, target);
-          if (forGateway != null) {
-            forGateway.endpoint = chosen;
-          }
-          return chosen == null ? new EmptyResponse() : new DefaultResponse(chosen);
-        });
+
+    Mono<Response<ServiceInstance>> choose(Target target) {
+      if (attempts != null && attempts.decision() == null) {
+        Target.Decision decision = decide(target);
+        attempts.answeredBy(fallbacks::answer);
+        attempts.record(follower.recorder, decision, context);
+        GuardedCall guarded = attempts.begin(decision, followed.callee(), context.attempt);
+        if (guarded.ticket() != null) {
+          // The target may change during the wait.
+          return Waits.reactive(guarded).then(Mono.defer(() -> withTarget(request, this::choose)));
+        }
+      }
+      Endpoint chosen =
+          attempts == null
+              ? chooseOnce(decide(target), request == null ? null : request.getContext())
+              : chooseNext(attempts, target);
+      if (forGateway != null) {
+        forGateway.endpoint = chosen;
+      }
+      return Mono.just(chosen == null ? new EmptyResponse() : new DefaultResponse(chosen));
+    }
+
+    private Target.Decision decide(Target target) {
+      Facts.Message message = messageOf(sent, attempts == null ? "" : attempts.ip());
+      return target.decide(caller, context, message, Target.RANDOM);
+    }
   }
 
   /** Returns null for a client whose attempts no hook follows, and reports what a client lacks. */
@@ -185,16 +210,6 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
       features.addBypass(client, service);
     }
     return features.isFull && forGateway != null ? forGateway.begin(service) : null;
-  }
-
-  /** Starts a call. If it has to wait, returns the target as it is after the wait. */
-  private Mono<Target> begin(
-      Attempts attempts, Target.Decision decision, CallContext context, Request<?> request) {
-    attempts.answeredBy(fallbacks::answer);
-    GuardedCall guarded = attempts.begin(decision, followed.callee(), context.attempt);
-    return guarded.ticket() == null
-        ? Mono.empty()
-        : Waits.reactive(guarded).then(Mono.defer(() -> target(request)));
   }
 
   private Endpoint chooseNext(Attempts attempts, Target target) {
@@ -238,17 +253,18 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
    * For a service without registered instances, asks Spring's other sources, such as its static
    * list.
    */
-  private Mono<Target> target(Request<?> request) {
+  private <T> Mono<T> withTarget(Request<?> request, Function<Target, Mono<T>> use) {
     Target now = followed.now();
     ServiceInstanceListSupplier supplier = now.instances.isEmpty() ? springs.getIfUnique() : null;
     if (supplier == null) {
-      return Mono.just(adjusted(now, Collections.emptyList()));
+      return use.apply(adjusted(now, Collections.emptyList()));
     }
     return supplier
         .get(request == null ? new DefaultRequest<>() : request)
         .next()
         .map(others -> adjusted(now, others))
-        .defaultIfEmpty(now);
+        .defaultIfEmpty(now)
+        .flatMap(use);
   }
 
   private Target adjusted(Target now, List<ServiceInstance> others) {
@@ -318,9 +334,11 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
   /** Of the methods that return all values, only forEach is the same in Spring 6 and 7. */
   public static List<String> valuesOf(HttpHeaders headers, String name) {
     List<String> found = new ArrayList<>();
-    headers.forEach(
-        (key, values) ->
-            found.addAll(key.equalsIgnoreCase(name) ? values : Collections.emptyList()));
+    if (headers.getFirst(name) != null) {
+      headers.forEach(
+          (key, values) ->
+              found.addAll(key.equalsIgnoreCase(name) ? values : Collections.emptyList()));
+    }
     return found;
   }
 

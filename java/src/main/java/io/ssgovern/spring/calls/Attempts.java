@@ -2,6 +2,8 @@ package io.ssgovern.spring.calls;
 
 import io.ssgovern.spring.breakers.BreakerGroup;
 import io.ssgovern.spring.breakers.Circuit;
+import io.ssgovern.spring.records.Recorder;
+import io.ssgovern.spring.records.SentCall;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.BreakerRule;
 import io.ssgovern.spring.rules.Facts;
@@ -56,6 +58,7 @@ public final class Attempts {
   private String userIp;
   private boolean isSingle;
   private BiFunction<Refusal, Facts.Message, Answer> answers = (why, request) -> why.response();
+  private SentCall record = SentCall.NONE;
   private CallRuntime runtime;
   private Callee callee;
   private GuardedCall guarded;
@@ -79,6 +82,9 @@ public final class Attempts {
 
   /** Why the last attempt had no response, or null. */
   private String error;
+
+  /** Whether the caller has left. A breaker takes that for a time-out sooner than counts do. */
+  private boolean isCancelled;
 
   private boolean hasFailed;
   private boolean isEnded;
@@ -109,6 +115,11 @@ public final class Attempts {
   /** Sets the function that turns a refusal into a response, which may run a fallback. */
   public synchronized void answeredBy(BiFunction<Refusal, Facts.Message, Answer> function) {
     answers = function;
+  }
+
+  /** Starts the call's record, before it begins. */
+  public synchronized void record(Recorder recorder, Target.Decision first, CallContext context) {
+    record = recorder.send(context.span, service, first.facts.message, route, first.lane);
   }
 
   /** Returns the response that replaces the call's exception, or null if the exception stands. */
@@ -155,7 +166,7 @@ public final class Attempts {
     ejection = guarded.ejection();
     if (isEnded) {
       // The caller has cancelled while the balancer was waiting for the service's first list.
-      guarded.end();
+      end();
     }
     return guarded;
   }
@@ -208,6 +219,7 @@ public final class Attempts {
   /** Returns the headers of the present attempt. */
   public synchronized Map<String, String> headers() {
     Map<String, String> headers = new LinkedHashMap<>(decision.headers);
+    record.writeHeaders(headers::put);
     if (timeoutMs() > 0 && clientWithoutTimeouts == null) {
       headers.put("ssg-timeout", Long.toString(timeoutMs()));
     }
@@ -261,10 +273,12 @@ public final class Attempts {
       double usualS = callee.usualS;
       if (runtime.nowS() - attemptS
           >= Math.max(HUNG_S_MIN, usualS + Math.min(usualS, FAIR_ATTEMPT_S))) {
+        isCancelled = true;
         onOutcome(0, "timeout", 0, false);
       }
     }
     dropAttempt();
+    record.end(status, isCancelled ? null : error, refusal);
     if (status == 0 && error == null) {
       guarded.end();
     } else {
@@ -304,6 +318,10 @@ public final class Attempts {
     timeoutS = Math.min(guarded.deadlineS - nowS, decision.plan.attemptTimeoutS);
     upstream = callee.upstream(instance);
     upstream.inFlight.incrementAndGet();
+    record.sentTo(upstream.address, instance.version());
+    if (number == 1 && ejection.rule() != BreakerRule.DEFAULT_EJECTION) {
+      callee.guard.tally(ejection.rule().id).passed.increment();
+    }
     circuit = ejection.circuit(instance.id);
     // An ejected instance that serves as a last resort has no permit, so its outcome is ignored.
     permit = permit == Circuit.NO_PERMIT ? circuit.permit() : permit;
@@ -315,9 +333,10 @@ public final class Attempts {
    */
   private void dropAttempt() {
     if (sentTo != null) {
+      double nowS = runtime.nowS();
+      record.attempted(sentTo.id, 0, null, nowS - attemptS, false);
       sentTo = null;
       upstream.inFlight.decrementAndGet();
-      double nowS = runtime.nowS();
       if (permit != Circuit.NO_PERMIT && nowS - attemptS > ejection.rule().slowS) {
         circuit.record(permit, true, nowS);
       }
@@ -336,7 +355,7 @@ public final class Attempts {
     error = kind;
     tried.add(instance.id);
     double nowS = runtime.nowS();
-    record(askedS, nowS);
+    judge(askedS, nowS);
     Rules.Retry policy = decision.plan.retry;
     boolean isNamed =
         kind == null
@@ -348,13 +367,15 @@ public final class Attempts {
     boolean isOver = "timeout".equals(kind) && Double.isInfinite(decision.plan.attemptTimeoutS);
     boolean mayRetry = isNamed && isSafe && !isOver && !isSingle && number < policy.attempts;
     long pauseMs = mayRetry ? pauseMs(instance.id, askedS, nowS) : NO_RETRY;
+    boolean isRetried = pauseMs != NO_RETRY && !isCancelled;
+    record.attempted(instance.id, code, isCancelled ? null : kind, nowS - attemptS, isRetried);
     if (pauseMs == NO_RETRY && "connect".equals(kind)) {
       maybeFallBack(instance, nowS);
     }
     return pauseMs;
   }
 
-  private void record(double askedS, double nowS) {
+  private void judge(double askedS, double nowS) {
     upstream.inFlight.decrementAndGet();
     if (status >= 500 || status == 429 || error != null && !"timeout".equals(error)) {
       upstream.distrust = Upstream.REFUSAL_MEMORY;

@@ -1,5 +1,6 @@
 package io.ssgovern.spring.calls;
 
+import io.ssgovern.spring.records.Trace;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Matching;
 import java.util.ArrayList;
@@ -27,11 +28,15 @@ public final class CallContext {
   /** Which attempt of its caller the request is, from 1. */
   public final int attempt;
 
+  /** The request's span, or null if it is not recorded. */
+  public final Trace span;
+
   public CallContext(String lane, String baggage, boolean isServed) {
-    this(lane, baggage, isServed, 1);
+    this(lane, baggage, isServed, 1, null);
   }
 
-  private CallContext(String lane, String baggage, boolean isServed, int attempt) {
+  private CallContext(String lane, String baggage, boolean isServed, int attempt, Trace span) {
+    this.span = span;
     this.attempt = attempt;
     this.lane = lane;
     this.baggage = baggage;
@@ -52,16 +57,18 @@ public final class CallContext {
     CallContext found = ofBaggage(request.header("baggage"));
     String named = passable(request.header("service-lane"), CALLER_CHARS_MAX);
     named = named.substring(named.lastIndexOf('/') + 1);
-    String lane = found.lane.isEmpty() && IS_LANE.test(named) ? named : found.lane;
+    String lane =
+        found.lane.isEmpty() && !named.isEmpty() && IS_LANE.test(named) ? named : found.lane;
     String attempt = request.header("ssg-attempt");
     int number = attempt != null && IS_NUMBER.test(attempt) ? Integer.parseInt(attempt) : 1;
-    return new CallContext(lane, found.baggage, true, number);
+    return new CallContext(lane, found.baggage, true, number, null);
   }
 
   /** Returns an arriving request with the caller that it claims to have. */
   public static Facts factsOf(Facts.Message request, String lane) {
     Map<String, String> labels = new LinkedHashMap<>();
-    for (String pair : passable(request.header("ssg-labels"), CALLER_CHARS_MAX).split(",")) {
+    String pairs = passable(request.header("ssg-labels"), CALLER_CHARS_MAX);
+    for (String pair : pairs.isEmpty() ? new String[0] : pairs.split(",")) {
       String[] parts = pair.split("=", 2);
       labels.put(Facts.unquote(parts[0]), parts.length == 1 ? "" : Facts.unquote(parts[1]));
     }
@@ -70,7 +77,11 @@ public final class CallContext {
   }
 
   public CallContext inLane(String name) {
-    return new CallContext(name, baggage, isServed, attempt);
+    return new CallContext(name, baggage, isServed, attempt, span);
+  }
+
+  public CallContext under(Trace parent) {
+    return new CallContext(lane, baggage, isServed, attempt, parent);
   }
 
   /**
@@ -117,7 +128,15 @@ public final class CallContext {
 
   /** Returns a header if every HTTP library can forward it; else "". */
   private static String passable(String header, int charsMax) {
-    String text = header == null || header.length() > charsMax ? "" : header.replace('\t', ' ');
-    return text.chars().allMatch(each -> each >= ' ' && each <= '~') ? text.trim() : "";
+    if (header == null || header.length() > charsMax) {
+      return "";
+    }
+    String text = header.replace('\t', ' ');
+    for (int index = 0; index < text.length(); index++) {
+      if (text.charAt(index) < ' ' || text.charAt(index) > '~') {
+        return "";
+      }
+    }
+    return text.trim();
   }
 }

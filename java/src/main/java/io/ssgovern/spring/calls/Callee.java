@@ -1,6 +1,7 @@
 package io.ssgovern.spring.calls;
 
 import io.ssgovern.spring.breakers.SlidingCount;
+import io.ssgovern.spring.records.Kind;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.HashSet;
@@ -74,6 +75,19 @@ public final class Callee {
     plan.ofInstances.forEach(each -> each.keepOnly(available, nowS));
     planned = plan;
     listed = target;
+  }
+
+  /** Adds the instances that are ejected, and those at which calls wait with their number. */
+  public void addStanding(Map<Kind, Integer> standing) {
+    for (Target.Instance each : listed.instances) {
+      if (guard.plan.ofInstances.stream().anyMatch(group -> group.opened().containsKey(each.id))) {
+        standing.put(new Kind(Kind.Part.EJECTED, guard.name, each.id, each.version(), 0), 1);
+      }
+      int waiting = upstream(each).inFlight.get();
+      if (waiting > 0) {
+        standing.put(new Kind(Kind.Part.WAITING, guard.name, each.id, each.version(), 0), waiting);
+      }
+    }
   }
 
   /** An instance that has just left the list gets a state that nothing else sees. */

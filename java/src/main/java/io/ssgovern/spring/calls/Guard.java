@@ -5,6 +5,8 @@ import io.ssgovern.spring.breakers.Circuit;
 import io.ssgovern.spring.limits.Bulkhead;
 import io.ssgovern.spring.limits.Limiter;
 import io.ssgovern.spring.limits.RateLimiter;
+import io.ssgovern.spring.records.Recorder;
+import io.ssgovern.spring.records.Samples;
 import io.ssgovern.spring.rules.BreakerRule;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.LimitRule;
@@ -18,6 +20,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Consumer;
 import java.util.function.Function;
@@ -66,6 +69,17 @@ public final class Guard {
     }
   }
 
+  /** The calls that one rule has passed and refused. */
+  static final class Tally {
+    final LongAdder passed = new LongAdder();
+    final LongAdder refused = new LongAdder();
+
+    /** Java 8 can lose a count in a reset, so the reporter remembers what it has reported. */
+    long reportedPassed;
+
+    long reportedRefused;
+  }
+
   /** The rules of one revision. A call keeps the plan with which it has begun. */
   static final class Plan {
     final List<Rules.Switch> switches = new ArrayList<>();
@@ -88,6 +102,7 @@ public final class Guard {
   private final Place place;
   private final Function<LimitRule, Limiter> shared;
   private final Consumer<Circuit> httpProbes;
+  private final Map<String, Tally> tallies = new ConcurrentHashMap<>();
   private Map<List<Object>, Limit> limits = new HashMap<>();
   private volatile Map<List<Object>, BreakerGroup> breakers = new HashMap<>();
 
@@ -127,6 +142,40 @@ public final class Guard {
     limits.values().forEach(each -> ids.add(each.rule.id));
     breakers.values().forEach(each -> ids.add(each.rule().id));
     return ids;
+  }
+
+  /** Reports what the rules have decided since the last call, and how many breakers are open. */
+  public void report(Recorder recorder, long timeMs, Samples samples) {
+    tallies.forEach(
+        (rule, each) -> {
+          long passed = each.passed.sum() - each.reportedPassed;
+          long refused = each.refused.sum() - each.reportedRefused;
+          each.reportedPassed += passed;
+          each.reportedRefused += refused;
+          if (passed + refused > 0) {
+            recorder.addRule(timeMs, place == Place.INCOMING ? "" : name, rule, passed, refused);
+          }
+        });
+    for (BreakerGroup group : breakers.values()) {
+      if (!group.opened().isEmpty()) {
+        String what = isOfInstances(group.rule()) ? "instances.ejected" : "breakers.open";
+        samples.add("process." + what, group.opened().size(), "service", name);
+      }
+    }
+  }
+
+  /** Returns the highest use of a limit on concurrent calls without a key; NaN if there is none. */
+  public double load() {
+    return plan.limits.stream()
+        .filter(each -> each.limiter instanceof Bulkhead && each.rule.by.isEmpty())
+        .mapToDouble(each -> ((Bulkhead) each.limiter).load())
+        .max()
+        .orElse(Double.NaN);
+  }
+
+  Tally tally(String rule) {
+    Tally known = tallies.get(rule);
+    return known == null ? tallies.computeIfAbsent(rule, any -> new Tally()) : known;
   }
 
   /** Whether a circuit is open, and its rule is in force and asks for HTTP probes. */

@@ -3,6 +3,8 @@ package io.ssgovern.spring.calls;
 import io.ssgovern.spring.breakers.BreakerGroup;
 import io.ssgovern.spring.breakers.Circuit;
 import io.ssgovern.spring.limits.Ticket;
+import io.ssgovern.spring.records.Routes;
+import io.ssgovern.spring.records.SentCall;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.BreakerRule;
 import io.ssgovern.spring.rules.Facts;
@@ -11,7 +13,6 @@ import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.rules.Rules;
 import java.util.Arrays;
 import java.util.List;
-import java.util.regex.Pattern;
 
 /**
  * One call or incoming request on its way through a guard: switch, limits, breakers, fault.
@@ -26,11 +27,7 @@ public final class GuardedCall {
   /** How long a breaker waits for the outcome of a probe that has no time-out. */
   private static final double PROBE_PATIENCE_S = 30;
 
-  private static final int ROUTE_CHARS_MAX = 128;
-
-  /** A segment with a digit is an id, unless it is a word with a short number, such as v2. */
-  private static final Pattern ID =
-      Pattern.compile("/(?![A-Za-z]+[0-9]{1,2}(?:/|\\z))[^/0-9]*+[0-9][^/]*");
+  private static final List<String> COUNTED_KINDS = Arrays.asList("switch", "limit", "breaker");
 
   final double deadlineS;
   private final Guard guard;
@@ -42,6 +39,7 @@ public final class GuardedCall {
   /** For each limit, the key under which it has admitted the call, or null. */
   private final String[] taken;
 
+  private SentCall record = SentCall.NONE;
   private int nextLimit;
   private String awaitedKey;
   private Rules.Fault stalled;
@@ -70,6 +68,12 @@ public final class GuardedCall {
     } else {
       refusal = thrown.refusal;
     }
+  }
+
+  /** Ends a record with this call, which is not made in {@link Attempts}. */
+  public synchronized GuardedCall recordedIn(SentCall sent) {
+    record = sent;
+    return this;
   }
 
   /** Returns what the call waits for, or null. Only the thread that drives the call may ask. */
@@ -117,6 +121,7 @@ public final class GuardedCall {
       if (refusal == null && ticket == null) {
         settle(status, error, nowS);
       }
+      record.end(status, error, refusal);
       finish(nowS);
     }
   }
@@ -128,6 +133,7 @@ public final class GuardedCall {
       if (refusal == null && ticket == null) {
         settle(0, "cancelled", nowS);
       }
+      record.end(0, null, refusal);
       finish(nowS);
     }
   }
@@ -164,6 +170,9 @@ public final class GuardedCall {
   private void afterWait(boolean isGranted) {
     double nowS = guard.runtime.nowS();
     if (isGranted) {
+      if (stalled == null) {
+        guard.tally(plan.limits.get(nextLimit - 1).rule.id).passed.increment();
+      }
       proceed(nowS);
     } else {
       reject(plan.limits.get(nextLimit - 1), 0, nowS);
@@ -199,6 +208,7 @@ public final class GuardedCall {
       Ticket decision = limit.limiter.take(key, nowS);
       if (decision == null) {
         taken[nextLimit - 1] = key;
+        guard.tally(rule.id).passed.increment();
         continue;
       } else if (decision.isRejection) {
         reject(limit, decision.waitS, nowS);
@@ -253,6 +263,8 @@ public final class GuardedCall {
     }
     if (permit == Circuit.NO_PERMIT) {
       refuse(rule.refusal);
+    } else {
+      guard.tally(rule.id).passed.increment();
     }
     return permit;
   }
@@ -264,12 +276,7 @@ public final class GuardedCall {
     String name = Facts.present(facts.message.rpc());
     name = name == null ? rule.patternOf.apply(facts) : name;
     name = name == null ? Facts.present(route) : name;
-    if (name == null) {
-      String path = facts.message.path;
-      name =
-          ID.matcher(path.substring(0, Math.min(path.length(), ROUTE_CHARS_MAX)))
-              .replaceAll("/{id}");
-    }
+    name = name == null ? Routes.guess(facts.message.path) : name;
     return facts.message.method + " " + name;
   }
 
@@ -337,6 +344,8 @@ public final class GuardedCall {
     isEnded = true;
     if (ticket != null) {
       refuse(new Refusal("deadline", ""));
+    } else if (refusal != null && COUNTED_KINDS.contains(refusal.kind)) {
+      guard.tally(refusal.rule).refused.increment();
     }
     if (ofService != null) {
       ofService.abandon(servicePermit);

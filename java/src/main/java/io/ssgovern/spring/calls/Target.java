@@ -34,8 +34,11 @@ public final class Target {
   public static final class Caller {
     public final String name;
     public final Map<String, String> labels;
+    private final String header;
 
+    /** The labels are the process's metadata, version and zone. */
     public Caller(String name, Map<String, String> labels) {
+      header = Facts.quote(name, ":@/");
       this.name = name;
       this.labels = labels;
     }
@@ -79,6 +82,10 @@ public final class Target {
           || "SPRING_CLOUD".equals(labels.get("preserved.register.source"))
           || labels.getOrDefault("dubbo.endpoints", "").contains(port + ",\"protocol\":\"rest\"")
           || "true".equals(labels.get("ssg-http"));
+    }
+
+    String version() {
+      return labels.getOrDefault("version", "");
     }
 
     public Instance unhealthy() {
@@ -245,7 +252,7 @@ public final class Target {
 
   private Map<String, String> headers(Caller caller, CallContext context, Facts.Message call) {
     Map<String, String> headers = new LinkedHashMap<>();
-    headers.put("ssg-caller", Facts.quote(caller.name, ":@/"));
+    headers.put("ssg-caller", caller.header);
     headers.put("service-lane", context.lane);
     if (!context.lane.isEmpty() || !context.baggage.isEmpty()) {
       headers.put("baggage", context.baggageWith(call.header("baggage")));

@@ -12,6 +12,8 @@ import java.net.URI;
 import java.time.Duration;
 import java.util.HashMap;
 import java.util.Map;
+import java.util.Optional;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
@@ -38,6 +40,12 @@ final class FactoryTimeouts implements ClientHttpRequestFactory, AutoCloseable {
 
   /** The field of each known request that leads to its time-out. */
   private static final Map<String, Field> FIELDS = new HashMap<>();
+
+  /** Every call looks for the same few fields, and a search by reflection is slow. */
+  private static final Map<Class<?>, Map<String, Optional<Field>>> OPENED =
+      new ConcurrentHashMap<>();
+
+  private static final Map<Class<?>, Optional<Field>> OF_FACTORIES = new ConcurrentHashMap<>();
 
   private static final ScheduledThreadPoolExecutor TIMER =
       new ScheduledThreadPoolExecutor(1, Daemons.named("ssgovern-timeout"));
@@ -144,15 +152,19 @@ final class FactoryTimeouts implements ClientHttpRequestFactory, AutoCloseable {
     while (factory instanceof AbstractClientHttpRequestFactoryWrapper) {
       factory = read(factory, FACTORY);
     }
-    Method create =
-        factory == null
-            ? null
-            : ReflectionUtils.findMethod(
-                factory.getClass(), "createRequest", URI.class, HttpMethod.class);
     // Spring 5 creates other requests if it does not buffer their bodies.
-    boolean streams =
-        Boolean.FALSE.equals(factory == null ? null : read(factory, "bufferRequestBody"));
-    return create == null || streams ? null : FIELDS.get(create.getDeclaringClass().getName());
+    if (factory == null || Boolean.FALSE.equals(read(factory, "bufferRequestBody"))) {
+      return null;
+    }
+    return OF_FACTORIES
+        .computeIfAbsent(factory.getClass(), FactoryTimeouts::findField)
+        .orElse(null);
+  }
+
+  private static Optional<Field> findField(Class<?> factory) {
+    Method create =
+        ReflectionUtils.findMethod(factory, "createRequest", URI.class, HttpMethod.class);
+    return Optional.ofNullable(create).map(each -> FIELDS.get(each.getDeclaringClass().getName()));
   }
 
   /** Spring 7 chains lambdas, of which the last has the factory. Before, the request has it. */
@@ -196,10 +208,14 @@ final class FactoryTimeouts implements ClientHttpRequestFactory, AutoCloseable {
   }
 
   private static Field open(Class<?> type, String name) {
-    Field found = ReflectionUtils.findField(type, name);
-    if (found != null) {
-      ReflectionUtils.makeAccessible(found);
+    Map<String, Optional<Field>> known =
+        OPENED.computeIfAbsent(type, any -> new ConcurrentHashMap<>());
+    Optional<Field> found = known.get(name);
+    if (found == null) {
+      found = Optional.ofNullable(ReflectionUtils.findField(type, name));
+      found.ifPresent(ReflectionUtils::makeAccessible);
+      known.put(name, found);
     }
-    return found;
+    return found.orElse(null);
   }
 }

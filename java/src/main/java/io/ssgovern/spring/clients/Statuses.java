@@ -12,13 +12,18 @@ public final class Statuses {
   public static <T> ToIntFunction<T> reader(Class<T> type, String raw, String coded) {
     Method old = ReflectionUtils.findMethod(type, raw);
     if (old != null) {
-      return response -> (Integer) ReflectionUtils.invokeMethod(old, response);
+      return response -> orZero(ReflectionUtils.invokeMethod(old, response));
     }
     Method code = ReflectionUtils.findMethod(type, coded);
     Method value = ReflectionUtils.findMethod(code.getReturnType(), "value");
     return response -> {
       Object status = ReflectionUtils.invokeMethod(code, response);
-      return (Integer) ReflectionUtils.invokeMethod(value, status);
+      return status == null ? 0 : (Integer) ReflectionUtils.invokeMethod(value, status);
     };
+  }
+
+  /** A server's response has no status until one is set. */
+  private static int orZero(Object status) {
+    return status == null ? 0 : (Integer) status;
   }
 }

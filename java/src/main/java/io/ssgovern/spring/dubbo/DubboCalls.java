@@ -4,9 +4,13 @@ import io.ssgovern.spring.calls.Guard;
 import io.ssgovern.spring.calls.GuardedCall;
 import io.ssgovern.spring.guards.Waits;
 import io.ssgovern.spring.nodes.Followed;
+import io.ssgovern.spring.records.SentCall;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
+import io.ssgovern.spring.servers.Arrival;
 import java.util.concurrent.CompletionException;
+import java.util.function.BiConsumer;
+import java.util.function.Consumer;
 import org.apache.dubbo.remoting.RemotingException;
 import org.apache.dubbo.rpc.AsyncRpcResult;
 import org.apache.dubbo.rpc.Invocation;
@@ -30,25 +34,39 @@ final class DubboCalls {
   }
 
   static Facts.Message named(Facts.Message message, Invoker<?> provider, Invocation call) {
-    return message.ofRpc(
-        provider.getUrl().getServiceInterface() + "/" + RpcUtils.getMethodName(call));
+    return message.ofRpc(nameOf(provider, call));
+  }
+
+  private static String nameOf(Invoker<?> provider, Invocation call) {
+    return provider.getUrl().getServiceInterface() + "/" + RpcUtils.getMethodName(call);
   }
 
   /**
    * Rejects by an exception, as Dubbo's own limits do, so the consumer may try another provider.
    */
-  static Result serve(
-      GuardedCall guarded, String service, Invoker<?> provider, Invocation request) {
-    Waits.block(guarded);
-    if (guarded.refusal() != null) {
-      guarded.end();
-      throw exceptionOf(guarded.refusal(), service);
+  static Result serve(Arrival arrival, String service, Invoker<?> provider, Invocation request) {
+    String route = "/" + nameOf(provider, request);
+    if (arrival.guarded != null) {
+      Waits.block(arrival.guarded);
     }
-    return invoke(guarded, provider, request);
+    if (arrival.refusal() != null) {
+      arrival.release();
+      arrival.count(429, route);
+      throw exceptionOf(arrival.refusal(), service);
+    }
+    return invoke(
+        provider,
+        request,
+        thrown -> {
+          arrival.release();
+          arrival.raised(thrown);
+          classify(thrown, (status, error) -> arrival.count(error == null ? status : 500, route));
+        });
   }
 
   /** Only a call that blocks its thread anyway waits, for the first rules or for a limit. */
-  static Result send(Followed service, Facts facts, Invoker<?> provider, Invocation call) {
+  static Result send(
+      Followed service, Facts facts, SentCall record, Invoker<?> provider, Invocation call) {
     boolean mayWait =
         RpcUtils.getInvokeMode(provider.getUrl(), call) == InvokeMode.SYNC
             && !Schedulers.isInNonBlockingThread();
@@ -56,7 +74,7 @@ final class DubboCalls {
       service.ready.join();
     }
     Guard guard = service.callee().guard;
-    GuardedCall guarded = guard.begin(facts);
+    GuardedCall guarded = guard.begin(facts).recordedIn(record);
     if (mayWait) {
       Waits.block(guarded);
     } else {
@@ -67,37 +85,37 @@ final class DubboCalls {
       // Dubbo would retry an exception that a filter throws, but not one in a result.
       return AsyncRpcResult.newDefaultAsyncResult(exceptionOf(guarded.refusal(), guard.name), call);
     }
-    return invoke(guarded, provider, call);
+    return invoke(provider, call, thrown -> classify(thrown, guarded::end));
   }
 
-  private static Result invoke(GuardedCall guarded, Invoker<?> provider, Invocation call) {
+  private static Result invoke(Invoker<?> provider, Invocation call, Consumer<Throwable> end) {
     try {
       return provider
           .invoke(call)
           .whenCompleteWithContext(
-              (result, failure) -> end(guarded, result == null ? failure : result.getException()));
+              (result, failure) -> end.accept(result == null ? failure : result.getException()));
     } catch (RuntimeException | Error e) {
-      end(guarded, e);
+      end.accept(e);
       throw e;
     }
   }
 
   /** A checked exception is a result that the interface declares, and so no failure. */
-  private static void end(GuardedCall guarded, Throwable thrown) {
+  private static void classify(Throwable thrown, BiConsumer<Integer, String> outcome) {
     Throwable failure = thrown instanceof CompletionException ? thrown.getCause() : thrown;
     boolean isRpc = failure instanceof RpcException;
     Throwable cause = isRpc && failure.getCause() != null ? failure.getCause() : failure;
     if (failure == null) {
-      guarded.end(200, null);
+      outcome.accept(200, null);
     } else if (isRpc && ((RpcException) failure).isTimeout()
         || cause instanceof org.apache.dubbo.remoting.TimeoutException) {
-      guarded.end(0, "timeout");
+      outcome.accept(0, "timeout");
     } else if (isRejection(failure) || isRejection(cause)) {
-      guarded.end(429, null);
+      outcome.accept(429, null);
     } else if (cause instanceof RemotingException) {
-      guarded.end(0, "reset");
+      outcome.accept(0, "reset");
     } else {
-      guarded.end(
+      outcome.accept(
           failure instanceof RuntimeException || failure instanceof Error ? 500 : 400, null);
     }
   }

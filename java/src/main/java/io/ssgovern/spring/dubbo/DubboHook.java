@@ -4,10 +4,12 @@ import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.Target;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.records.SentCall;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.registry.Shutdown;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Rules;
+import io.ssgovern.spring.servers.Arrival;
 import io.ssgovern.spring.servers.ServerHook;
 import io.ssgovern.spring.threads.Current;
 import java.lang.reflect.Field;
@@ -41,6 +43,9 @@ public final class DubboHook extends ServerHook
     implements Shutdown.Server, ApplicationListener<ApplicationReadyEvent>, AutoCloseable {
   private static final String TAG = "dubbo.tag";
   private static final String LANE = "service-lane";
+  private static final String TRACE = "traceparent";
+  private static final String HAS_OUR_TRACE = "ssgovern.traced";
+  private static final String VERSION = "application.version";
 
   /** For the filters, which Dubbo creates. Null while the starter is off. */
   public static volatile DubboHook current;
@@ -93,20 +98,15 @@ public final class DubboHook extends ServerHook
   public Result serve(Invoker<?> provider, Invocation request) {
     String peer = RpcContext.getServiceContext().getRemoteHost();
     Facts.Message message = messageOf(peer == null ? "" : peer, name -> headerOf(request, name));
-    CallContext admitted = admit(message);
-    CallContext before = Current.swap(admitted);
+    Arrival arrival =
+        arrive(
+            message, DubboCalls.named(message, provider, request), DubboCalls.isBuiltIn(provider));
+    CallContext before = Current.swap(arrival.context);
     hasServed = true;
     running.incrementAndGet();
     Result result = null;
     try {
-      result =
-          hasLimits() && !DubboCalls.isBuiltIn(provider)
-              ? DubboCalls.serve(
-                  limit(DubboCalls.named(message, provider, request), admitted),
-                  follower.caller.name,
-                  provider,
-                  request)
-              : provider.invoke(request);
+      result = DubboCalls.serve(arrival, follower.caller.name, provider, request);
       return result.whenCompleteWithContext((value, failure) -> running.decrementAndGet());
     } finally {
       Current.swap(before);
@@ -124,10 +124,22 @@ public final class DubboHook extends ServerHook
         || DubboCalls.isBuiltIn(provider)) {
       return provider.invoke(call);
     }
+    if (call.getAttributes().remove(HAS_OUR_TRACE) != null) {
+      // Dubbo retries with the same invocation.
+      call.getObjectAttachments().remove(TRACE);
+    }
     Facts.Message message = DubboCalls.named(messageOf("", call::getAttachment), provider, call);
     String lane = CallContext.of(message).lane;
     Facts facts = new Facts(message, follower.caller.name, follower.caller.labels, lane);
-    return DubboCalls.send(follower.follow(service), facts, provider, call);
+    SentCall record =
+        follower.recorder.send(Current.context().span, service, message, "/" + message.rpc(), lane);
+    record.sentTo(provider.getUrl().getAddress(), provider.getUrl().getParameter(VERSION, ""));
+    record.writeHeaders(
+        (name, value) -> {
+          call.setAttachment(name, value);
+          call.put(HAS_OUR_TRACE, true);
+        });
+    return DubboCalls.send(follower.follow(service), facts, record, provider, call);
   }
 
   private String headerOf(Invocation request, String name) {

@@ -1,12 +1,15 @@
 package io.ssgovern.spring.gateways;
 
 import io.ssgovern.spring.calls.Attempts;
+import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.clients.BodyCopy;
+import io.ssgovern.spring.clients.OutsideCall;
 import io.ssgovern.spring.clients.ReactiveAttempts;
 import io.ssgovern.spring.clients.Statuses;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Refusal;
+import io.ssgovern.spring.threads.Current;
 import java.net.InetSocketAddress;
 import java.net.URI;
 import java.util.Map;
@@ -45,9 +48,11 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
   /** A Retry filter ends when it finds that it has made this many attempts. */
   private static final int EXHAUSTED = Integer.MAX_VALUE / 2;
 
+  private final Follower follower;
   private final boolean isFull;
 
   GatewayAttempts(Follower follower) {
+    this.follower = follower;
     isFull = follower.features.isFull;
     follower.features.addIfFull("spring-gateway");
   }
@@ -63,7 +68,9 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
     URI url = exchange.getAttribute(URL);
     Object prefix = attributes.get(ServerWebExchangeUtils.GATEWAY_SCHEME_PREFIX_ATTR);
     if (url == null || !"lb".equals(url.getScheme()) && !"lb".equals(prefix)) {
-      return chain.filter(exchange);
+      return isFull && url != null && String.valueOf(url.getScheme()).startsWith("http")
+          ? counted(exchange, chain, url)
+          : chain.filter(exchange);
     }
     Attempts call = new Attempts(url.getHost(), null);
     if (isFull) {
@@ -98,6 +105,28 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
             answer -> respond(exchange, call, answer))
         .then()
         .doOnTerminate(endRetryFilter);
+  }
+
+  /** Counts the call of a route to a fixed address. A WebSocket's session is no call. */
+  private Mono<Void> counted(ServerWebExchange exchange, GatewayFilterChain chain, URI url) {
+    ServerHttpRequest request = exchange.getRequest();
+    if (request.getHeaders().getUpgrade() != null) {
+      return chain.filter(exchange);
+    }
+    return Mono.deferContextual(
+        reactor -> {
+          OutsideCall call = new OutsideCall(follower, Current.context(reactor, CallContext.NONE));
+          String method = String.valueOf(request.getMethod());
+          String to = url.toString();
+          return chain
+              .filter(exchange)
+              .doOnEach(
+                  signal -> {
+                    int status = signal.isOnError() ? 0 : STATUS.applyAsInt(exchange.getResponse());
+                    call.end(method, to, status, signal.getThrowable());
+                  })
+              .doOnCancel(() -> call.end(method, to, 0, null));
+        });
   }
 
   /** Leaves the response open, as a real one is, so that the route's filters can change it. */

@@ -92,6 +92,13 @@ public final class Bulkhead implements Limiter {
     byKey.values().forEach(this::serve);
   }
 
+  /** Returns the running and waiting calls as a share of the limit, for a rule without a key. */
+  public synchronized double load() {
+    return byKey.values().stream()
+        .mapToDouble(each -> (each.inUse + each.queue.size()) / Math.max(1, Math.floor(each.limit)))
+        .sum();
+  }
+
   private boolean hasRoom(Places places) {
     return places.inUse + 1 <= places.limit || isClosed;
   }

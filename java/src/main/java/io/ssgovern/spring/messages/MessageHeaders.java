@@ -1,6 +1,7 @@
 package io.ssgovern.spring.messages;
 
 import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.records.Trace;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.settings.Settings;
 import io.ssgovern.spring.threads.Current;
@@ -14,14 +15,16 @@ import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.core.env.Environment;
 
 /**
- * The headers in which a message carries its lane and sender. Mirrors the SDK's {@code
- * hooks/messages.py}, except that the trace is left to tracing libraries.
+ * The headers in which a message carries its lane, trace and sender. Mirrors the SDK's {@code
+ * hooks/messages.py}.
  *
  * <p>Headers are claims: a bad one is ignored, and never fails a listener.
  */
 final class MessageHeaders {
   private static final String BAGGAGE = "baggage";
   private static final String LANE = "service-lane";
+  private static final String TRACE = "traceparent";
+  private static final String TRACE_STATE = "tracestate";
 
   private final String caller;
   private final AtomicBoolean hasWarned = new AtomicBoolean();
@@ -40,6 +43,11 @@ final class MessageHeaders {
       headers.put(BAGGAGE, context.baggageWith(text(own, BAGGAGE)));
       // Tracing libraries replace the baggage with their own.
       headers.put(LANE, context.lane);
+    }
+    Trace span = Current.context().span;
+    if (span != null && !span.isForeign() && text(own, TRACE).isEmpty()) {
+      headers.put(TRACE, span.header());
+      headers.put(TRACE_STATE, span.state);
     }
     headers.values().removeIf(String::isEmpty);
     return headers;
@@ -62,15 +70,16 @@ final class MessageHeaders {
 
   private static CallContext contextOf(Map<String, ?> headers) {
     return CallContext.of(
-        new Facts.Message(
-            "",
-            "",
-            null,
-            "",
-            name ->
-                BAGGAGE.equals(name) || LANE.equals(name)
-                    ? Collections.singletonList(text(headers, name))
-                    : Collections.emptyList()));
+            new Facts.Message(
+                "",
+                "",
+                null,
+                "",
+                name ->
+                    BAGGAGE.equals(name) || LANE.equals(name)
+                        ? Collections.singletonList(text(headers, name))
+                        : Collections.emptyList()))
+        .under(Trace.parse(text(headers, TRACE), text(headers, TRACE_STATE)));
   }
 
   private static String text(Map<String, ?> headers, String name) {

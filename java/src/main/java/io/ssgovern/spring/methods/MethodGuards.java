@@ -9,6 +9,7 @@ import io.ssgovern.spring.guards.Waits;
 import io.ssgovern.spring.methods.GuardedMethod.Shape;
 import io.ssgovern.spring.nodes.Followed;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.records.SentCall;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.threads.Current;
@@ -147,7 +148,12 @@ final class MethodGuards implements MethodInterceptor {
     Facts facts =
         new Facts(
             method.message, follower.get().caller.name, follower.get().caller.labels, context.lane);
-    return followed.block().begin(facts);
+    SentCall record =
+        follower
+            .get()
+            .recorder
+            .send(context.span, method.name, method.message, method.message.rpc(), context.lane);
+    return followed.block().begin(facts).recordedIn(record);
   }
 
   /** The rule's own answer comes first, because an operator has chosen it for this occasion. */

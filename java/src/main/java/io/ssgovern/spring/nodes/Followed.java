@@ -4,8 +4,11 @@ import io.ssgovern.spring.calls.Callee;
 import io.ssgovern.spring.calls.Guard;
 import io.ssgovern.spring.calls.Target;
 import io.ssgovern.spring.limits.SharedLimits;
+import io.ssgovern.spring.records.Kind;
+import io.ssgovern.spring.records.Samples;
 import io.ssgovern.spring.runtime.RealRuntime;
 import java.util.HashSet;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 
@@ -76,6 +79,14 @@ public final class Followed {
       ids.addAll(block.ruleIds());
     }
     return ids;
+  }
+
+  void report(long timeMs, Samples samples, Map<Kind, Integer> standing) {
+    callee.guard.report(follower.recorder, timeMs, samples);
+    callee.addStanding(standing);
+    if (block != null) {
+      block.report(follower.recorder, timeMs, samples);
+    }
   }
 
   /** The guards change first, so that no call meets the new target with the old limits. */

@@ -4,6 +4,9 @@ import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.Target;
 import io.ssgovern.spring.guards.HttpProbes;
 import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.records.Kind;
+import io.ssgovern.spring.records.Recorder;
+import io.ssgovern.spring.records.Samples;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.runtime.Daemons;
 import io.ssgovern.spring.runtime.RealRuntime;
@@ -15,6 +18,7 @@ import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.List;
 import java.util.Locale;
@@ -63,6 +67,9 @@ public final class Follower implements AutoCloseable {
   public volatile boolean isCutOff;
 
   public final Features features;
+  public final Recorder recorder;
+  public final String host = hostName();
+  public final String pid = ManagementFactory.getRuntimeMXBean().getName().split("@")[0];
   final HttpProbes probes = new HttpProbes(this::later, RealRuntime.INSTANCE);
 
   private final Nodes nodes;
@@ -70,8 +77,6 @@ public final class Follower implements AutoCloseable {
   private final Catalog catalog;
   private final String path;
   private final String id = UUID.randomUUID().toString();
-  private final String host = hostName();
-  private final String pid = ManagementFactory.getRuntimeMXBean().getName().split("@")[0];
   private final Map<String, Followed> followed = new ConcurrentHashMap<>();
   private final ThreadPoolExecutor threads =
       new ThreadPoolExecutor(
@@ -93,6 +98,8 @@ public final class Follower implements AutoCloseable {
   /** Starts to poll, at first only for the caller's own service. */
   public Follower(Nodes nodes, SsGovernProperties settings, Target.Caller caller, DiskCache cache) {
     features = new Features(settings, this::restartPoll);
+    String version = caller.labels.getOrDefault("version", "");
+    recorder = new Recorder(RealRuntime.INSTANCE, RealRuntime::wallUs, caller.name, version);
     this.nodes = nodes;
     this.caller = caller;
     this.cache = cache;
@@ -124,6 +131,20 @@ public final class Follower implements AutoCloseable {
     Set<String> ids = new HashSet<>();
     followed.values().forEach(each -> ids.addAll(each.enforcedRules()));
     return ids;
+  }
+
+  /** Whether this process has called a service of this name through the balancer or a guard. */
+  public boolean hasCalled(String service) {
+    return followed.containsKey(keyOf(service, false));
+  }
+
+  /** Ends an interval of the recorder with the state of all rules. Returns its samples. */
+  public Samples endInterval(long timeMs, double periodS) {
+    Samples samples = new Samples();
+    Map<Kind, Integer> standing = new HashMap<>();
+    followed.values().forEach(each -> each.report(timeMs, samples, standing));
+    recorder.endInterval(timeMs, periodS, standing, samples);
+    return samples;
   }
 
   /** Runs a task, which may block, after some seconds. After {@link #close}, it does nothing. */

@@ -100,6 +100,28 @@ public final class Nodes {
     }
   }
 
+  /** Returns the node that the last request has reached. */
+  public URI current() {
+    return servers.get(current);
+  }
+
+  public String token() {
+    return token.current();
+  }
+
+  /** Prepares a request to a node or a collector, with the nodes' TLS settings and a token. */
+  public HttpURLConnection open(URI url, String sent) throws IOException {
+    HttpURLConnection request = (HttpURLConnection) url.toURL().openConnection();
+    if (tls != null && request instanceof HttpsURLConnection) {
+      ((HttpsURLConnection) request).setSSLSocketFactory(tls);
+    }
+    request.setInstanceFollowRedirects(false);
+    if (!sent.isEmpty()) {
+      request.setRequestProperty("authorization", "Bearer " + sent);
+    }
+    return request;
+  }
+
   private Json authorized(
       URI server, String method, String path, Object body, String lease, Duration wait)
       throws IOException {
@@ -119,20 +141,12 @@ public final class Nodes {
   private Json exchange(
       URI server, String method, String path, Object body, String lease, Duration wait, String sent)
       throws IOException {
-    HttpURLConnection request =
-        (HttpURLConnection) URI.create(server + prefix + path).toURL().openConnection();
-    if (tls != null && request instanceof HttpsURLConnection) {
-      ((HttpsURLConnection) request).setSSLSocketFactory(tls);
-    }
+    HttpURLConnection request = open(URI.create(server + prefix + path), sent);
     request.setConnectTimeout((int) PATIENCE.toMillis());
     request.setReadTimeout((int) wait.plus(PATIENCE).toMillis());
-    request.setInstanceFollowRedirects(false);
     request.setRequestMethod(method);
     request.setRequestProperty("accept", "application/json");
     request.setRequestProperty("content-type", "application/json");
-    if (!sent.isEmpty()) {
-      request.setRequestProperty("authorization", "Bearer " + sent);
-    }
     if (lease != null) {
       request.setRequestProperty("lease", lease);
     }

@@ -1,6 +1,7 @@
 package io.ssgovern.spring.registry;
 
 import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.balancer.Endpoint;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.nodes.Nodes;
@@ -8,6 +9,7 @@ import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.runtime.Daemons;
 import io.ssgovern.spring.settings.Leftovers;
 import io.ssgovern.spring.settings.Slips;
+import io.ssgovern.spring.tracing.TracingAgent;
 import java.io.IOException;
 import java.security.SecureRandom;
 import java.time.Duration;
@@ -139,6 +141,17 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     }
   }
 
+  /** Returns the name of this process in telemetry, or null while its address is unknown. */
+  public String instanceName() {
+    try {
+      return instance.servedPort() > 0
+          ? Endpoint.address(instance.findHost(), instance.getPort())
+          : follower.host + "#" + follower.pid;
+    } catch (IOException whileNoNameResolves) {
+      return null;
+    }
+  }
+
   boolean isWanted() {
     return isWanted;
   }
@@ -220,6 +233,9 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     body.put("version", follower.caller.labels.getOrDefault("version", ""));
     body.put("metadata", instance.getMetadata());
     body.put("ttl_ms", settings.ttl().toMillis());
+    if (registeredId == null && !follower.recorder.isOn()) {
+      TracingAgent.markProcess(instance.getInstanceId(), false);
+    }
     registeredId = instance.getInstanceId();
     follower.features.addIfFull("serves:" + instance.findHost() + ":" + instance.getPort());
     path = instances + Facts.quote(registeredId, "");

@@ -30,7 +30,7 @@ public final class Facts {
     public final String method;
     public final String path;
     final String query;
-    final String ip;
+    public final String ip;
     final Function<String, List<String>> headers;
 
     /** A Dubbo call or a guarded method, as {@code INTERFACE/METHOD}; otherwise empty. */
@@ -181,7 +181,10 @@ public final class Facts {
 
   /** Servers decode headers as Latin-1, but rules are written in UTF-8. */
   private static String utf8(String header) {
-    int highest = header.chars().max().orElse(0);
+    int highest = 0;
+    for (int index = 0; index < header.length(); index++) {
+      highest = Math.max(highest, header.charAt(index));
+    }
     if (highest < 0x80 || highest > 0xff) {
       return header;
     }

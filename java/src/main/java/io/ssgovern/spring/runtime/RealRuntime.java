@@ -1,5 +1,6 @@
 package io.ssgovern.spring.runtime;
 
+import java.time.Instant;
 import java.util.concurrent.ThreadLocalRandom;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
@@ -14,6 +15,12 @@ public final class RealRuntime implements CallRuntime {
   private final long startNs = System.nanoTime();
 
   private RealRuntime() {}
+
+  /** Returns the microseconds since 1970, as precisely as this version of Java knows them. */
+  public static long wallUs() {
+    Instant now = Instant.now();
+    return now.getEpochSecond() * 1_000_000 + now.getNano() / 1000;
+  }
 
   @Override
   public double nowS() {

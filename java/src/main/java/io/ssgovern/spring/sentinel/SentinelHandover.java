@@ -2,6 +2,7 @@ package io.ssgovern.spring.sentinel;
 
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
+import java.lang.reflect.Field;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
@@ -15,9 +16,12 @@ import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
+import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.FactoryBean;
 import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.boot.context.event.ApplicationReadyEvent;
+import org.springframework.context.ApplicationListener;
 import org.springframework.util.ClassUtils;
 import org.springframework.util.ReflectionUtils;
 
@@ -30,7 +34,8 @@ import org.springframework.util.ReflectionUtils;
  *
  * <p>Invariant: a rule leaves Sentinel only after the starter has begun to apply it.
  */
-final class SentinelHandover implements BeanPostProcessor {
+final class SentinelHandover
+    implements BeanPostProcessor, ApplicationListener<ApplicationReadyEvent> {
   /** The member that {@code capabilities/rules/java/} adds to each translation. */
   private static final String MARK = "ssgRule";
 
@@ -38,6 +43,11 @@ final class SentinelHandover implements BeanPostProcessor {
 
   /** A data source converts a text and stores the rules in two steps, which may undo a change. */
   private static final double RECHECK_S = 0.5;
+
+  private static final String[] MANAGERS = {
+    "com.alibaba.csp.sentinel.slots.block.flow.FlowRuleManager",
+    "com.alibaba.csp.sentinel.slots.block.degrade.DegradeRuleManager"
+  };
 
   private final BeanFactory beans;
   private final Map<String, Sieve> sieves = new ConcurrentHashMap<>();
@@ -70,6 +80,31 @@ final class SentinelHandover implements BeanPostProcessor {
       sieve.store();
     }
     return bean;
+  }
+
+  /** Sentinel has one data source for each type, and the application's code may have set it. */
+  @Override
+  public void onApplicationEvent(ApplicationReadyEvent event) {
+    for (String manager : MANAGERS) {
+      Field field =
+          sieves.isEmpty() || !ClassUtils.isPresent(manager, null)
+              ? null
+              : ReflectionUtils.findField(
+                  ClassUtils.resolveClassName(manager, null), "currentProperty");
+      if (field == null) {
+        continue;
+      }
+      ReflectionUtils.makeAccessible(field);
+      Object property = ReflectionUtils.getField(field, null);
+      boolean hasRules = new DirectFieldAccessor(property).getPropertyValue("value") != null;
+      if (hasRules && sieves.values().stream().noneMatch(each -> each.property == property)) {
+        LOG.warn(
+            ClassUtils.getShortName(manager)
+                + " has a data source that the starter cannot filter. If it reads ss-govern's"
+                + " rules, they apply twice: remove it, or define it under"
+                + " spring.cloud.sentinel.datasource");
+      }
+    }
   }
 
   /** Returns a list of Sentinel's rules without the translations of some of ours. */

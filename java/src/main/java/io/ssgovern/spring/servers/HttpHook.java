@@ -1,8 +1,6 @@
 package io.ssgovern.spring.servers;
 
 import io.ssgovern.spring.SsGovernProperties;
-import io.ssgovern.spring.calls.CallContext;
-import io.ssgovern.spring.calls.GuardedCall;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.rules.Facts;
@@ -14,6 +12,16 @@ import org.springframework.util.ClassUtils;
 /** Where HTTP requests arrive. */
 abstract class HttpHook extends ServerHook {
   private static final String ACTUATOR = "org.springframework.boot.actuate.endpoint.EndpointId";
+
+  /** The request's attribute with the pattern of its handler, in Spring MVC. */
+  static final String SERVLET_PATTERN =
+      "org.springframework.web.servlet.HandlerMapping.bestMatchingPattern";
+
+  /** The exceptions by which servers report that the caller has closed its connection. */
+  private static final Pattern LEFT =
+      Pattern.compile(
+          "[\\w.]*(ClientAbort|AsyncRequestNotUsable|Eof|Aborted|ClosedChannel)Exception"
+              + "|java[.]io[.]IOException: (Broken pipe|Connection reset by peer)");
 
   /** Null without Actuator. */
   private final Pattern management;
@@ -35,14 +43,22 @@ abstract class HttpHook extends ServerHook {
     management = ClassUtils.isPresent(ACTUATOR, null) ? Pattern.compile(paths) : null;
   }
 
-  /** Returns null if no limit applies. Overload must not fail a health check, or a scrape. */
-  final GuardedCall limit(Facts.Message request, String contextPath, CallContext context) {
-    if (!hasLimits()) {
-      return null;
-    }
+  /** Starts a request, which the hook must release and count. */
+  final Arrival arrive(Facts.Message request, String contextPath) {
     Facts.Message mapped = request.mapped(contextPath);
-    return management != null && management.matcher(mapped.mappedPath()).matches()
-        ? null
-        : limit(mapped, context);
+    return arrive(
+        request, mapped, management != null && management.matcher(mapped.mappedPath()).matches());
+  }
+
+  /** Returns the route of a request for which Spring has matched a pattern; otherwise null. */
+  static String routeOf(String contextPath, Object pattern) {
+    // Static files and many gateways match every path.
+    return pattern == null || "/**".equals(pattern.toString()) ? null : contextPath + pattern;
+  }
+
+  /** Returns the status of a request whose handler has thrown; 0 if its caller has left. */
+  static int statusAfter(Throwable thrown, boolean isCommitted, int status) {
+    boolean hasLeft = thrown != null && LEFT.matcher(thrown.toString()).lookingAt();
+    return !hasLeft ? 500 : isCommitted ? status : 0;
   }
 }

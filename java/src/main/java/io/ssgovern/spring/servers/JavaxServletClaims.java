@@ -1,6 +1,7 @@
 package io.ssgovern.spring.servers;
 
 import io.ssgovern.spring.balancer.Forwarding;
+import io.ssgovern.spring.tracing.TracingAgent;
 import java.io.IOException;
 import java.util.Collections;
 import java.util.Enumeration;

@@ -2,14 +2,16 @@ package io.ssgovern.spring.servers;
 
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.CallContext;
-import io.ssgovern.spring.calls.GuardedCall;
+import io.ssgovern.spring.calls.Guard;
 import io.ssgovern.spring.calls.Target;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.records.ServedCall;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.tracing.TracingAgent;
 import org.springframework.core.Ordered;
 
-/** Where requests arrive: reads their lane, and applies this service's limits. */
+/** Where requests arrive: reads their lane and trace, and applies this service's limits. */
 public abstract class ServerHook {
   /** Ahead of security and of the application's filters, which may make calls. */
   public static final int EARLY = Ordered.HIGHEST_PRECEDENCE + 10;
@@ -25,17 +27,25 @@ public abstract class ServerHook {
     this.trustsLane = settings.trustLane();
   }
 
-  protected final CallContext admit(Facts.Message request) {
-    TracingAgent.nameInstance(registrar.registeredId);
-    return follower.own.now().admit(follower.caller, request, trustsLane, Target.RANDOM);
-  }
-
-  protected final boolean hasLimits() {
-    return follower.own.callee().guard.hasLimits();
-  }
-
-  /** Starts a request's way through the limits. The hook must end it. */
-  protected final GuardedCall limit(Facts.Message request, CallContext context) {
-    return follower.own.callee().guard.begin(CallContext.factsOf(request, context.lane));
+  /**
+   * Starts a request, which the hook must release and count.
+   *
+   * @param named the same request, with the names by which limits also know it
+   * @param isBuiltIn whether it is a health check or a scrape, which no overload may fail and which
+   *     is not counted
+   */
+  protected final Arrival arrive(Facts.Message request, Facts.Message named, boolean isBuiltIn) {
+    TracingAgent.markRequest(registrar.registeredId, follower.recorder.isOn());
+    CallContext context =
+        follower.own.now().admit(follower.caller, request, trustsLane, Target.RANDOM);
+    if (isBuiltIn) {
+      return new Arrival(context, null, ServedCall.NONE);
+    }
+    ServedCall record = follower.recorder.serve(request, context.lane, context.attempt);
+    Guard guard = follower.own.callee().guard;
+    return new Arrival(
+        context.under(record.span()),
+        guard.hasLimits() ? guard.begin(CallContext.factsOf(named, context.lane)) : null,
+        record);
   }
 }

@@ -1,6 +1,7 @@
 package io.ssgovern.spring.servers;
 
 import io.ssgovern.spring.balancer.Forwarding;
+import io.ssgovern.spring.tracing.TracingAgent;
 import jakarta.servlet.FilterChain;
 import jakarta.servlet.ServletException;
 import jakarta.servlet.http.HttpServletRequest;

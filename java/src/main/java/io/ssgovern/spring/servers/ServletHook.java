@@ -25,7 +25,7 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplicat
 import org.springframework.core.annotation.Order;
 import org.springframework.core.env.Environment;
 
-/** Applies lanes and limits to a servlet request. */
+/** Applies lanes and limits to a servlet request, and counts it. */
 @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
 @Order(ServerHook.EARLY)
 final class ServletHook extends HttpHook implements Filter {
@@ -38,7 +38,7 @@ final class ServletHook extends HttpHook implements Filter {
   }
 
   @Override
-  public void doFilter(ServletRequest plain, ServletResponse response, FilterChain chain)
+  public void doFilter(ServletRequest plain, ServletResponse plainResponse, FilterChain chain)
       throws ServletException, IOException {
     HttpServletRequest request = (HttpServletRequest) plain;
     Facts.Message message =
@@ -47,20 +47,27 @@ final class ServletHook extends HttpHook implements Filter {
             Facts.unquote(request.getRequestURI()),
             request.getQueryString(),
             request.getRemoteAddr(),
-            name -> Collections.list(request.getHeaders(name)));
-    CallContext context = CallableLanes.follow(request, admit(message));
-    GuardedCall call = limit(message, request.getContextPath(), context);
-    CallContext before = Current.swap(context);
+            name ->
+                request.getHeader(name) == null
+                    ? Collections.emptyList()
+                    : Collections.list(request.getHeaders(name)));
+    HttpServletResponse response = (HttpServletResponse) plainResponse;
+    Arrival arrival = arrive(message, request.getContextPath());
+    Ending ending = new Ending(arrival, request, response);
+    CallContext before = Current.swap(CallableLanes.follow(request, arrival.context));
     try {
-      if (call == null || passes(call, (HttpServletResponse) response)) {
+      if (arrival.guarded == null || passes(arrival.guarded, response)) {
         chain.doFilter(request, response);
       }
+    } catch (ServletException | IOException | RuntimeException | Error e) {
+      ending.fail(e);
+      throw e;
     } finally {
       Current.swap(before);
-      if (call != null && request.isAsyncStarted()) {
-        request.getAsyncContext().addListener(new Ending(call));
-      } else if (call != null) {
-        call.end();
+      if (request.isAsyncStarted()) {
+        request.getAsyncContext().addListener(ending);
+      } else {
+        ending.end(response.getStatus());
       }
     }
   }
@@ -80,15 +87,31 @@ final class ServletHook extends HttpHook implements Filter {
 
   /** An asynchronous request keeps its place until it completes, also after an error. */
   private static final class Ending implements AsyncListener {
-    private final GuardedCall call;
+    private final Arrival arrival;
+    private final HttpServletRequest request;
+    private final HttpServletResponse response;
+    private final String contextPath;
 
-    Ending(GuardedCall call) {
-      this.call = call;
+    Ending(Arrival arrival, HttpServletRequest request, HttpServletResponse response) {
+      this.arrival = arrival;
+      this.request = request;
+      this.response = response;
+      contextPath = request.getContextPath();
+    }
+
+    void fail(Throwable thrown) {
+      arrival.raised(thrown);
+      end(statusAfter(thrown, response.isCommitted(), response.getStatus()));
+    }
+
+    void end(int status) {
+      arrival.release();
+      arrival.count(status, routeOf(contextPath, request.getAttribute(SERVLET_PATTERN)));
     }
 
     @Override
     public void onComplete(AsyncEvent event) {
-      call.end();
+      end(response.getStatus());
     }
 
     @Override
@@ -101,7 +124,7 @@ final class ServletHook extends HttpHook implements Filter {
 
     @Override
     public void onError(AsyncEvent event) {
-      call.end();
+      fail(event.getThrowable());
     }
   }
 }

@@ -1,6 +1,7 @@
 package io.ssgovern.spring.servers;
 
 import io.ssgovern.spring.balancer.Forwarding;
+import io.ssgovern.spring.tracing.TracingAgent;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.http.HttpHeaders;
 import org.springframework.http.server.reactive.HttpHandler;

@@ -4,12 +4,14 @@ import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.GuardedCall;
+import io.ssgovern.spring.clients.Statuses;
 import io.ssgovern.spring.guards.Waits;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Facts;
 import java.net.InetSocketAddress;
+import java.util.function.ToIntFunction;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.core.annotation.Order;
 import org.springframework.core.env.Environment;
@@ -20,10 +22,18 @@ import org.springframework.web.server.WebFilter;
 import org.springframework.web.server.WebFilterChain;
 import reactor.core.publisher.Mono;
 
-/** Applies lanes and limits to a reactive request. */
+/** Applies lanes and limits to a reactive request, and counts it. */
 @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.REACTIVE)
 @Order(ServerHook.EARLY)
 final class WebFluxHook extends HttpHook implements WebFilter {
+  private static final String PATTERN =
+      "org.springframework.web.reactive.HandlerMapping.bestMatchingPattern";
+  private static final String OF_GATEWAY =
+      "org.springframework.cloud.gateway.support.ServerWebExchangeUtils"
+          + ".gatewayPredicateMatchedPathAttr";
+  private static final ToIntFunction<ServerHttpResponse> STATUS =
+      Statuses.reader(ServerHttpResponse.class, "getRawStatusCode", "getStatusCode");
+
   WebFluxHook(
       Follower follower,
       Registrar registrar,
@@ -43,15 +53,51 @@ final class WebFluxHook extends HttpHook implements WebFilter {
             request.getURI().getRawQuery(),
             peer == null ? "" : peer.getHostString(),
             name -> Balancer.valuesOf(request.getHeaders(), name));
-    CallContext context = admit(message);
-    GuardedCall call = limit(message, request.getPath().contextPath().value(), context);
+    Arrival arrival = arrive(message, request.getPath().contextPath().value());
+    GuardedCall call = arrival.guarded;
+    if ("websocket".equalsIgnoreCase(request.getHeaders().getUpgrade())) {
+      // A WebSocket's session is no latency, so only its handshake counts.
+      countAtCommit(arrival, exchange);
+    }
     Mono<Void> served =
         call == null
-            ? chain.filter(exchange)
-            : Waits.reactive(call)
-                .then(Mono.defer(() -> serve(call, exchange, chain)))
-                .doFinally(signal -> call.end());
-    return served.contextWrite(each -> each.put(CallContext.class, context));
+            ? Mono.defer(() -> chain.filter(exchange))
+            : Waits.reactive(call).then(Mono.defer(() -> serve(call, exchange, chain)));
+    ServerHttpResponse response = exchange.getResponse();
+    return served
+        .doOnSuccess(none -> count(arrival, exchange, statusOf(response)))
+        .doOnCancel(() -> count(arrival, exchange, response.isCommitted() ? statusOf(response) : 0))
+        .doOnError(thrown -> onError(arrival, exchange, thrown))
+        .doFinally(signal -> arrival.release())
+        .contextWrite(each -> each.put(CallContext.class, arrival.context));
+  }
+
+  private static void onError(Arrival arrival, ServerWebExchange exchange, Throwable thrown) {
+    arrival.raised(thrown);
+    ServerHttpResponse response = exchange.getResponse();
+    if (response.isCommitted()) {
+      count(arrival, exchange, statusAfter(thrown, true, statusOf(response)));
+    } else {
+      // The exception handlers, which choose the status, run after all filters.
+      countAtCommit(arrival, exchange);
+    }
+  }
+
+  private static void countAtCommit(Arrival arrival, ServerWebExchange exchange) {
+    ServerHttpResponse response = exchange.getResponse();
+    response.beforeCommit(
+        () -> Mono.fromRunnable(() -> count(arrival, exchange, statusOf(response))));
+  }
+
+  private static void count(Arrival arrival, ServerWebExchange exchange, int status) {
+    Object pattern =
+        exchange.getAttributes().getOrDefault(PATTERN, exchange.getAttribute(OF_GATEWAY));
+    arrival.count(status, routeOf(exchange.getRequest().getPath().contextPath().value(), pattern));
+  }
+
+  private static int statusOf(ServerHttpResponse response) {
+    int status = STATUS.applyAsInt(response);
+    return status == 0 ? 200 : status;
   }
 
   private static Mono<Void> serve(

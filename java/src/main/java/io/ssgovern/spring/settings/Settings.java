@@ -2,6 +2,8 @@ package io.ssgovern.spring.settings;
 
 import io.ssgovern.spring.SsGovernProperties;
 import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -17,6 +19,11 @@ public final class Settings {
   public static final String AUTO_SETUP = "ssgovern.auto-setup";
   public static final String TIMEOUTS_AND_RETRIES = "ssgovern.timeouts-and-retries";
   public static final String TRUST_LANE = "ssgovern.trust-lane";
+
+  /** The settings under {@code ssgovern.report}. */
+  public static final List<String> OF_REPORTS =
+      Collections.unmodifiableList(
+          Arrays.asList("enabled", "interval", "trace-share", "log-level", "log-share", "samples"));
 
   private Settings() {}
 

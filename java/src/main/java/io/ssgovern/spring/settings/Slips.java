@@ -38,12 +38,20 @@ public final class Slips {
         Stream.of(SsGovernProperties.class.getDeclaredFields())
             .map(each -> plain("ssgovern" + each.getName()))
             .collect(Collectors.toSet());
+    if (Settings.isFull(environment)) {
+      Settings.OF_REPORTS.forEach(each -> known.add(plain("ssgovern.report." + each)));
+    }
     Settings.namesUnder(environment, "ssgovern").stream()
         .distinct()
         .filter(each -> !known.contains(plain(each)) && !each.startsWith("ssgovern.metadata"))
-        .forEach(each -> found.add("there is no setting " + each));
+        .forEach(each -> found.add("there is no setting " + each + hintFor(each, environment)));
     found.addAll(otherNamespaces(environment));
     return found;
+  }
+
+  private static String hintFor(String name, Environment environment) {
+    boolean needsMode = name.startsWith("ssgovern.report.") && !Settings.isFull(environment);
+    return needsMode ? " without ssgovern.mode=full" : "";
   }
 
   /** Returns a warning if a gateway trusts the lanes of its users only by default. */

@@ -1,4 +1,4 @@
-package io.ssgovern.spring.servers;
+package io.ssgovern.spring.tracing;
 
 import io.ssgovern.spring.balancer.Forwarding;
 import java.lang.reflect.Method;
@@ -14,9 +14,9 @@ import reactor.util.context.Context;
  * only its own context can be changed. That takes reflection: the agent has a copy of
  * OpenTelemetry's API under another package, and the application may have none.
  */
-final class TracingAgent {
+public final class TracingAgent {
   private static final String API = "io.opentelemetry.javaagent.shaded.io.opentelemetry.";
-  private static final boolean IS_PRESENT = ClassUtils.isPresent(API + "context.Context", null);
+  public static final boolean IS_PRESENT = ClassUtils.isPresent(API + "context.Context", null);
 
   private static final Method CURRENT = method("context.Context", "current");
   private static final Method MAKE_CURRENT = method("context.Context", "makeCurrent");
@@ -31,11 +31,18 @@ final class TracingAgent {
   private static final Method SPAN = method("api.trace.Span", "current");
   private static final Method SET_ATTRIBUTE =
       method("api.trace.Span", "setAttribute", String.class, String.class);
+  private static final Method SPAN_CONTEXT = method("api.trace.Span", "getSpanContext");
+  private static final Method TRACE_ID = method("api.trace.SpanContext", "getTraceId");
+  private static final Method SPAN_ID = method("api.trace.SpanContext", "getSpanId");
+  private static final Method IS_SAMPLED = method("api.trace.SpanContext", "isSampled");
+
+  /** What the starter reports itself, so that the collector does not count it from the agent. */
+  private static final String COUNTED = "http,dubbo,jvm";
 
   private TracingAgent() {}
 
   /** Removes the lane from this thread's baggage, until the returned task runs. */
-  static Runnable hideLane() {
+  public static Runnable hideLane() {
     if (!IS_PRESENT) {
       return () -> {};
     }
@@ -44,7 +51,7 @@ final class TracingAgent {
   }
 
   /** The agent prefers a context that it has stored in Reactor's to that of the thread. */
-  static Context withoutLane(Context reactor) {
+  public static Context withoutLane(Context reactor) {
     return IS_PRESENT
         ? reactor.stream()
             .filter(each -> CONTEXT.isInstance(each.getValue()))
@@ -55,11 +62,47 @@ final class TracingAgent {
         : reactor;
   }
 
+  /** Returns the traceparent of this thread's span, which is invalid if there is none. */
+  public static String currentSpan() {
+    Object span = call(SPAN_CONTEXT, call(SPAN, null));
+    String flags = Boolean.TRUE.equals(call(IS_SAMPLED, span)) ? "-01" : "-00";
+    return "00-" + call(TRACE_ID, span) + "-" + call(SPAN_ID, span) + flags;
+  }
+
   /** Names this instance in the request's span. The collector uses it instead of a random id. */
-  static void nameInstance(String id) {
+  public static void markRequest(String id, boolean isCounted) {
     if (IS_PRESENT && id != null) {
       call(SET_ATTRIBUTE, call(SPAN, null), "ssg.instance", id);
     }
+    if (IS_PRESENT && isCounted) {
+      call(SET_ATTRIBUTE, call(SPAN, null), "ssg.counted", COUNTED);
+    }
+  }
+
+  /** Names this instance in every export of metrics, which comes even without a sampled request. */
+  public static void markProcess(String id, boolean isCounted) {
+    if (!IS_PRESENT) {
+      return;
+    }
+    Object labels = call(method("api.common.Attributes", "builder"), null);
+    Method put = method("api.common.AttributesBuilder", "put", String.class, String.class);
+    call(put, labels, "ssg.instance", id);
+    if (isCounted) {
+      call(put, labels, "ssg.counted", COUNTED);
+    }
+    Method build = method("api.common.AttributesBuilder", "build");
+    Object meter =
+        call(method("api.GlobalOpenTelemetry", "getMeter", String.class), null, "io.ssgovern");
+    Object builder =
+        call(
+            method("api.metrics.Meter", "upDownCounterBuilder", String.class),
+            meter,
+            "ssg.instance");
+    call(
+        method("api.metrics.LongUpDownCounter", "add", long.class, build.getReturnType()),
+        call(method("api.metrics.LongUpDownCounterBuilder", "build"), builder),
+        1L,
+        call(build, labels));
   }
 
   private static Object cleaned(Object context) {
