@@ -5,7 +5,7 @@ scrape_configs:
     metrics_path: /api/v1/telemetry/metrics
     params:
       namespace: [default]
-    # Where access is controlled, here and under http_sd_configs:
+    # With access control:
     # authorization:
     #   credentials_file: /etc/prometheus/ss-govern.token
     static_configs:
@@ -15,6 +15,10 @@ scrape_configs:
   - job_name: services
     http_sd_configs:
       - url: http://127.0.0.1:7421/api/v1/namespaces/default/targets?metadata=metrics=true
+        # With access control. Here, older versions of Prometheus have no default for the type.
+        # authorization:
+        #   type: Bearer
+        #   credentials_file: /etc/prometheus/ss-govern.token
     relabel_configs:
       - source_labels: [__meta_ssg_version]
         target_label: version

@@ -29,7 +29,8 @@ _LINE_CHARS_MAX, _ROUTES_MAX, _ADDRESSES_MAX = 64 << 10, 1_000, 100_000
 _REMEDIES = {
     "/auth/": "manage users with `ss-govern access`",
     "/actuator/prometheus": "scrape /metrics on the nodes' HTTP port",
-    "/listener": "use `ss-govern config followers`",
+    "/prometheus": "point http_sd_configs at /api/v1/namespaces/NAMESPACE/targets on the HTTP port",
+    "/listener": "use `ss-govern config followers`, or `ss-govern uses ADDRESS`",
     "/client": "use `ss-govern clients`",
     "/cluster": "use `ss-govern status`",
     "": "change that caller to a route that the manual's page on Nacos lists",
