@@ -563,6 +563,7 @@ _OF_ADMINS = [
         "set_user",
         lambda it, s: it.set_user(s.name, disabled=True),
         console("/access/users/NAME/disable"),
+        console("/convert/users", user="NAME"),
         console("/access/users/add", name="NAME-new", password=PASSWORD, roles="reader"),
     ),
     _of_access(

@@ -291,6 +291,9 @@ class FarNodes:
         self._rig.commit()
         return answer.FromString(line.said())
 
+    async def applications(self, topic: ServiceKey, _timeout_s: float) -> ServiceSubscribers:
+        return ServiceSubscribers(topic, None, self.subscribers, ())
+
     async def registry(self, namespace: str = "", reach: Reach | None = None) -> FarClient:
         if namespace:
             check_name("namespace", namespace)

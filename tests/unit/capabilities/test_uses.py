@@ -113,6 +113,7 @@ def test_a_name_is_guessed_only_from_an_address_with_one_application(tmp_path: P
             for text in ("web", at, f"{at}:80", " １０。０。０。４"):
                 assert await _uses(registry, text) == [("web", at, "web", "stock", "shared.yaml")]
             assert await _uses(registry, "10.0.0.") == []
+            assert await UseSearch(registry._session, 60).applications("WE") == {"web"}
             async with connected(port, client_ip=at) as neighbour:
                 await neighbour.register("mail", 81, ip=at)
                 assert await _users(registry, ITEM) == [("Nacos client", at)]

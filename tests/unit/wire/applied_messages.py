@@ -6,7 +6,7 @@ from cluster_messages import ID, KEY
 from google.protobuf.message import Message
 
 from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb import applied_pb2, native_pb2
+from ssgovern.wire.pb import applied_pb2, log_pb2, native_pb2
 
 SUBSCRIBER = applied_pb2.ServiceSubscriber(
     session_id=ID,
@@ -65,4 +65,13 @@ PARTS: dict[str, Message] = {
         subscribers=[applied_pb2.ServiceSubscriber(roles="as:1f", port="nacos")],
         unconfirmed_ports=["nacos"],
     ),
+    "subscribers-with-readers": applied_pb2.SubscribersRequest(service=KEY, with_readers=True),
+    "subscriber-stated": applied_pb2.ServiceSubscriber(stated_address="10.0.0.7"),
+    "hello-stated": native_pb2.HelloRequest(stated_address="10.0.0.7"),
+    "update-author": native_pb2.UpdateRequest(audited=True, author="ann"),
+    "deregister-lost": native_pb2.DeregisterRequest(author="ann", is_lost=True),
+    "updated-author": log_pb2.InstanceUpdated(author="ann"),
+    "deregistered-lost": log_pb2.InstanceDeregistered(author="ann", is_lost=True),
+    "event-author": native_pb2.Event(author="ann", fingerprint=300, application="pay"),
+    "user-convert": native_pb2.AccessUserChange(name="ann", convert=True),
 }

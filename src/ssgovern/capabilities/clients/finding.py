@@ -59,9 +59,7 @@ class UseSearch:
 
     async def by_text(self, text: str) -> FoundUses:
         """Search for a whole address, or for a part of an application's name."""
-        # A Chinese input method may type full-width digits, and its own full stop.
-        text = normalize("NFKC", text[: limits.NAME_CHARS_MAX]).replace("。", ".")
-        text = _without_port(text.strip())
+        text = _searched(text)
         found = await self._ask(pb.UsesRequest(text=text))
         named = {(e.application, e.address) for e in found.instances}
         named |= {(e.application, e.address) for e in found.clients if e.application}
@@ -75,9 +73,14 @@ class UseSearch:
             [e for e in programs if e.address not in others or (e.application, e.address) in named]
         )
 
+    async def applications(self, text: str) -> set[str]:
+        """Return the applications that `by_text` would find, at a fraction of its cost."""
+        found = await self._ask(pb.UsesRequest(text=_searched(text), brief=True))
+        return {e.application for e in found.instances} | {e.application for e in found.clients}
+
     async def services_of(self, application: str) -> set[ServiceKey]:
         """Return the services that an application registers."""
-        found = await self._ask(pb.UsesRequest(text=application, services_only=True))
+        found = await self._ask(pb.UsesRequest(text=application, brief=True))
         return {key_from_wire(e.service) for e in found.instances if e.application == application}
 
     async def by_topics(self, topics: Collection[ServiceKey]) -> FoundUses:
@@ -138,8 +141,10 @@ class UseSearch:
         return list(programs.values())
 
 
-def _without_port(text: str) -> str:
-    """People copy an instance's id, but a client that only reads has no port."""
+def _searched(text: str) -> str:
+    # A Chinese input method may type full-width digits, and its own full stop.
+    text = normalize("NFKC", text[: limits.NAME_CHARS_MAX]).replace("。", ".").strip()
+    # People copy an instance's id, but a client that only reads has no port.
     try:
         return parse_address(text).host
     except ValueError:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Iterator, Mapping
 from functools import cache
+from itertools import islice
 from typing import TYPE_CHECKING
 
 from ssgovern import limits
@@ -33,7 +34,7 @@ if TYPE_CHECKING:
 _Call = NativeRequest[pb.UsesRequest] | NativeRequest[pb.NamesRequest]
 _Client = tuple[str, str, str, Callable[[], Collection[ServiceKey]]]
 """A protocol, an application or "", an address, and a function that returns the topics."""
-_RESPONSE_BYTES = limits.FRAME_BODY_BYTES_MAX // 2
+_RESPONSE_BYTES = limits.FRAME_CHUNK_BYTES
 _UNNAMED = DEFAULT_CLIENT_NAME.partition("/")[0] + "/"
 
 
@@ -51,7 +52,7 @@ def uses(
     room, listed = _RESPONSE_BYTES, set()
     for key, instance in _instances(registry, request.text, may_see) if text else ():
         application = application_of(key.service, instance.metadata)
-        if request.services_only and (key, application) in listed:
+        if request.brief and (key, application) in listed:
             continue
         listed.add((key, application))
         added = response.instances.add(application=application, address=instance.host)
@@ -59,14 +60,16 @@ def uses(
         if (room := room - added.ByteSize()) < _RESPONSE_BYTES // 2:
             response.more = True
             break
-    for protocol, application, address, topics in (
-        () if request.services_only else _clients(call, ports)
-    ):
+    named = set[str]()
+    for protocol, application, address, topics in _clients(call, ports):
         is_named = text and (text in application.casefold() or folded(text) == folded(address))
         if not (is_named or address in addresses or wanted):
             continue
+        if request.brief and application in named:
+            continue
         shown = filter(may_see, wanted.intersection(topics()) if wanted else topics())
-        if keys := list(map(key_to_wire, shown)):
+        if keys := list(map(key_to_wire, islice(shown, 1 if request.brief else None))):
+            named.add(application)
             client = response.clients.add(
                 protocol=protocol, application=application, address=address, topics=keys
             )

@@ -35,7 +35,6 @@ from ssgovern.model.copies import FROM_NACOS_LABEL
 from ssgovern.model.namespaces import NAMESPACES_GROUP
 from ssgovern.model.topics import SCHEMA, topic_of
 from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.client.operating.applications import applications_of
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
@@ -238,8 +237,7 @@ class ItemsFor:
     async def listeners(self, key: ServiceKey, timeout_s: float) -> ServiceSubscribers:
         """Return the applications that follow an item, through any protocol."""
         self.check_read(key)
-        registry = await self._cluster.registry(key.namespace)
-        return await applications_of(registry, topic_of(CONFIG, key), timeout_s)
+        return await self._cluster.applications(topic_of(CONFIG, key), timeout_s)
 
     async def released(self, key: ServiceKey) -> ConfigRelease:
         """Return a release. Raises NotFoundError."""

@@ -10,7 +10,6 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import suppress
 from dataclasses import dataclass
-from functools import partial
 from typing import Annotated
 
 from pydantic import BaseModel, Field
@@ -148,8 +147,8 @@ class Watchers:
         """Yield the applications that follow any item."""
         now_s = asyncio.get_running_loop().time()
         for each in (each for each in self._watchers.values() if each.until_s >= now_s):
-            topics = partial(list, map(ItemCopy.topic, each.items))
-            yield PortReader(each.name.partition(" (")[0], each.address, "", topics)
+            topics = list(map(ItemCopy.topic, each.items))
+            yield PortReader(each.name.partition(" (")[0], each.address, "", topics.copy)
 
     def followers(self, key: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
         """Yield the applications that follow an item."""

@@ -24,8 +24,10 @@ from ssgovern.sdk.client.following.view import DocumentView, PositionView
 from ssgovern.sdk.client.following.watch import Target
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.operating import all_nodes
+from ssgovern.sdk.client.operating.applications import applications_of
 from ssgovern.sdk.client.operating.audit import AuditPage, audit_page
 from ssgovern.sdk.client.operating.observed import EventFilter, EventPage
+from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.remote_changes import RemoteChanges
 from ssgovern.transport.shares import Shares
@@ -88,6 +90,10 @@ class ClusterClient:
         """Return the newest events of a namespace that pass a filter, as many as a page holds."""
         registry = (await self.registry(namespace))._filtered(only)
         return await registry.events(limit=limits.EVENTS_PAGE_MAX, timeout=timeout_ms / 1000.0)
+
+    async def applications(self, topic: ServiceKey, timeout_s: float) -> ServiceSubscribers:
+        """Return the applications that follow a service or an item, through any protocol."""
+        return await applications_of(await self.registry(topic.namespace), topic, timeout_s)
 
     async def session(self) -> ClientSession:
         """Return the client's session, for sending raw requests."""

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 from ssgovern.wire.pb import model_pb2 as ssgovern_dot_v1_dot_model__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19ssgovern/v1/clients.proto\x12\x0bssgovern.v1\x1a\x17ssgovern/v1/model.proto\"#\n\x12PortClientsRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\x0c\"g\n\x13PortClientsResponse\x12(\n\x07\x63lients\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.PortClient\x12\x12\n\nnext_after\x18\x02 \x01(\x0c\x12\x12\n\nincomplete\x18\x03 \x03(\t\"\xd2\x01\n\nPortClient\x12\x10\n\x08protocol\x18\x01 \x01(\t\x12\x13\n\x0b\x61pplication\x18\x02 \x01(\t\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\x12\x16\n\x0estated_address\x18\x05 \x01(\t\x12\x0c\n\x04user\x18\x06 \x01(\t\x12\x1e\n\x11has_weak_password\x18\x07 \x01(\x08H\x00\x88\x01\x01\x12\x0e\n\x06is_tls\x18\x08 \x01(\x08\x12\x0f\n\x07idle_ms\x18\t \x01(\rB\x14\n\x12_has_weak_password\"\x82\x01\n\x0bUsesRequest\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\'\n\x06topics\x18\x03 \x03(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x12\n\ncredential\x18\x04 \x01(\t\x12\x15\n\rservices_only\x18\x05 \x01(\x08\"u\n\x0cUsesResponse\x12(\n\x07\x63lients\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.ClientUses\x12-\n\tinstances\x18\x02 \x03(\x0b\x32\x1a.ssgovern.v1.RegisteredUse\x12\x0c\n\x04more\x18\x03 \x01(\x08\"m\n\nClientUses\x12\x10\n\x08protocol\x18\x01 \x01(\t\x12\x13\n\x0b\x61pplication\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\x12\'\n\x06topics\x18\x04 \x03(\x0b\x32\x17.ssgovern.v1.ServiceKey\"_\n\rRegisteredUse\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x13\n\x0b\x61pplication\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\"!\n\x0cNamesRequest\x12\x11\n\taddresses\x18\x01 \x03(\t\"s\n\rNamesResponse\x12\x34\n\x05names\x18\x01 \x03(\x0b\x32%.ssgovern.v1.NamesResponse.NamesEntry\x1a,\n\nNamesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x19ssgovern/v1/clients.proto\x12\x0bssgovern.v1\x1a\x17ssgovern/v1/model.proto\"#\n\x12PortClientsRequest\x12\r\n\x05\x61\x66ter\x18\x01 \x01(\x0c\"g\n\x13PortClientsResponse\x12(\n\x07\x63lients\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.PortClient\x12\x12\n\nnext_after\x18\x02 \x01(\x0c\x12\x12\n\nincomplete\x18\x03 \x03(\t\"\xd2\x01\n\nPortClient\x12\x10\n\x08protocol\x18\x01 \x01(\t\x12\x13\n\x0b\x61pplication\x18\x02 \x01(\t\x12\x0f\n\x07version\x18\x03 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\x12\x16\n\x0estated_address\x18\x05 \x01(\t\x12\x0c\n\x04user\x18\x06 \x01(\t\x12\x1e\n\x11has_weak_password\x18\x07 \x01(\x08H\x00\x88\x01\x01\x12\x0e\n\x06is_tls\x18\x08 \x01(\x08\x12\x0f\n\x07idle_ms\x18\t \x01(\rB\x14\n\x12_has_weak_password\"z\n\x0bUsesRequest\x12\x0c\n\x04text\x18\x01 \x01(\t\x12\x11\n\taddresses\x18\x02 \x03(\t\x12\'\n\x06topics\x18\x03 \x03(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x12\n\ncredential\x18\x04 \x01(\t\x12\r\n\x05\x62rief\x18\x05 \x01(\x08\"u\n\x0cUsesResponse\x12(\n\x07\x63lients\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.ClientUses\x12-\n\tinstances\x18\x02 \x03(\x0b\x32\x1a.ssgovern.v1.RegisteredUse\x12\x0c\n\x04more\x18\x03 \x01(\x08\"m\n\nClientUses\x12\x10\n\x08protocol\x18\x01 \x01(\t\x12\x13\n\x0b\x61pplication\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\x12\'\n\x06topics\x18\x04 \x03(\x0b\x32\x17.ssgovern.v1.ServiceKey\"_\n\rRegisteredUse\x12(\n\x07service\x18\x01 \x01(\x0b\x32\x17.ssgovern.v1.ServiceKey\x12\x13\n\x0b\x61pplication\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\"!\n\x0cNamesRequest\x12\x11\n\taddresses\x18\x01 \x03(\t\"s\n\rNamesResponse\x12\x34\n\x05names\x18\x01 \x03(\x0b\x32%.ssgovern.v1.NamesResponse.NamesEntry\x1a,\n\nNamesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -29,18 +29,18 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PORTCLIENTSRESPONSE']._serialized_end=207
   _globals['_PORTCLIENT']._serialized_start=210
   _globals['_PORTCLIENT']._serialized_end=420
-  _globals['_USESREQUEST']._serialized_start=423
-  _globals['_USESREQUEST']._serialized_end=553
-  _globals['_USESRESPONSE']._serialized_start=555
-  _globals['_USESRESPONSE']._serialized_end=672
-  _globals['_CLIENTUSES']._serialized_start=674
-  _globals['_CLIENTUSES']._serialized_end=783
-  _globals['_REGISTEREDUSE']._serialized_start=785
-  _globals['_REGISTEREDUSE']._serialized_end=880
-  _globals['_NAMESREQUEST']._serialized_start=882
-  _globals['_NAMESREQUEST']._serialized_end=915
-  _globals['_NAMESRESPONSE']._serialized_start=917
-  _globals['_NAMESRESPONSE']._serialized_end=1032
-  _globals['_NAMESRESPONSE_NAMESENTRY']._serialized_start=988
-  _globals['_NAMESRESPONSE_NAMESENTRY']._serialized_end=1032
+  _globals['_USESREQUEST']._serialized_start=422
+  _globals['_USESREQUEST']._serialized_end=544
+  _globals['_USESRESPONSE']._serialized_start=546
+  _globals['_USESRESPONSE']._serialized_end=663
+  _globals['_CLIENTUSES']._serialized_start=665
+  _globals['_CLIENTUSES']._serialized_end=774
+  _globals['_REGISTEREDUSE']._serialized_start=776
+  _globals['_REGISTEREDUSE']._serialized_end=871
+  _globals['_NAMESREQUEST']._serialized_start=873
+  _globals['_NAMESREQUEST']._serialized_end=906
+  _globals['_NAMESRESPONSE']._serialized_start=908
+  _globals['_NAMESRESPONSE']._serialized_end=1023
+  _globals['_NAMESRESPONSE_NAMESENTRY']._serialized_start=979
+  _globals['_NAMESRESPONSE_NAMESENTRY']._serialized_end=1023
 # @@protoc_insertion_point(module_scope)

@@ -46,18 +46,18 @@ class PortClient(_message.Message):
     def __init__(self, protocol: _Optional[str] = ..., application: _Optional[str] = ..., version: _Optional[str] = ..., address: _Optional[str] = ..., stated_address: _Optional[str] = ..., user: _Optional[str] = ..., has_weak_password: _Optional[bool] = ..., is_tls: _Optional[bool] = ..., idle_ms: _Optional[int] = ...) -> None: ...
 
 class UsesRequest(_message.Message):
-    __slots__ = ("text", "addresses", "topics", "credential", "services_only")
+    __slots__ = ("text", "addresses", "topics", "credential", "brief")
     TEXT_FIELD_NUMBER: _ClassVar[int]
     ADDRESSES_FIELD_NUMBER: _ClassVar[int]
     TOPICS_FIELD_NUMBER: _ClassVar[int]
     CREDENTIAL_FIELD_NUMBER: _ClassVar[int]
-    SERVICES_ONLY_FIELD_NUMBER: _ClassVar[int]
+    BRIEF_FIELD_NUMBER: _ClassVar[int]
     text: str
     addresses: _containers.RepeatedScalarFieldContainer[str]
     topics: _containers.RepeatedCompositeFieldContainer[_model_pb2.ServiceKey]
     credential: str
-    services_only: bool
-    def __init__(self, text: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., topics: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., credential: _Optional[str] = ..., services_only: _Optional[bool] = ...) -> None: ...
+    brief: bool
+    def __init__(self, text: _Optional[str] = ..., addresses: _Optional[_Iterable[str]] = ..., topics: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., credential: _Optional[str] = ..., brief: _Optional[bool] = ...) -> None: ...
 
 class UsesResponse(_message.Message):
     __slots__ = ("clients", "instances", "more")

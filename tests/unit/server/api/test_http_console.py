@@ -53,6 +53,9 @@ class Unreachable:
     async def registry(self, namespace: str = "", reach: Reach | None = None) -> Registry:
         raise UnavailableError("no node answers")
 
+    async def applications(self, *_question: object) -> None:
+        await self.registry()
+
     async def primaries_of(self, shards: Iterable[ShardId]) -> dict[NodeId, list[ShardId]]:
         raise UnavailableError("no node answers")
 
@@ -66,6 +69,9 @@ class Silent:
     async def registry(self, namespace: str = "", reach: Reach | None = None) -> Registry:
         await asyncio.Event().wait()
         raise AssertionError("it is never set")
+
+    async def applications(self, *_question: object) -> None:
+        await self.registry()
 
     async def primaries_of(self, *_arguments: object) -> None:
         await asyncio.Event().wait()
@@ -535,6 +541,6 @@ def test_no_page_crashes_while_its_node_stops(tmp_path: Path) -> None:
 def test_events_omit_the_private_record_of_a_port() -> None:
     """It changes whenever a Nacos client reconnects."""
     changes = (FieldChange("foreign", "holder: 1", "holder: 2"), FieldChange("zone", "a", "b"))
-    event = Mock(kind=EventKind.UPDATED, key=None, is_cluster=False, instance_id="a")
+    event = Mock(kind=EventKind.UPDATED, key=None, is_cluster=False, instance_id="a", author="")
     event.changes = changes
     assert item_of(renderers()["en"], event, {}).detail == "zone: a → b"

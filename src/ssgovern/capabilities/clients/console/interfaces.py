@@ -79,7 +79,11 @@ async def _read(site: Site, call: ConsoleCall, key: ServiceKey) -> DubboInterfac
         may_read = site.allows(call, "read", key._replace(service=service))
         return list(await registry.get(service, group=key.group)) if may_read else []
 
-    own, is_cut = await instances(key.service), False
+    try:
+        own, is_cut = await instances(key.service), False
+    except SsGovernError:
+        # The list of instances shows this fault, and the service may not be one of Dubbo's.
+        return None
     if key.service.startswith(DUBBO_PREFIXES):
         names = [key.service.partition(":")[2]]
     elif own := [each for each in own if is_of_dubbo(each.metadata)]:
@@ -104,8 +108,8 @@ async def _read(site: Site, call: ConsoleCall, key: ServiceKey) -> DubboInterfac
     # Only consumers follow an interface's routes, whereas its providers also follow each other.
     by_topic = {key._replace(service=_PROVIDERS + name): one for name, one in found.items()}
     for name, one in found.items():
-        for each in (name, name.replace(_NESTED, "$")):
-            by_topic[topic_of(CONFIG, ServiceKey(key.namespace, "dubbo", each + _ROUTES))] = one
+        for item in (name + _ROUTES, name.replace(_NESTED, "$") + _ROUTES):
+            by_topic[topic_of(CONFIG, ServiceKey(key.namespace, "dubbo", item))] = one
     followers = await (await search_for(site, call)).by_topics(by_topic)
     for program in followers.programs:
         routes = [by_topic[topic_of(CONFIG, each)] for each in program.listens]

@@ -41,19 +41,15 @@ async def uses(site: Site, call: ConsoleCall) -> Response:
     """Show what an address or an application uses."""
     text = table_query_of(call).q.strip()
     found = await (await search_for(site, call)).by_text(text) if text else None
-    values = {"found": found, "text": text, "most": limits.CONSOLE_PAGE}
-    return site.whole(call, "uses", "uses", values)
+    most = limits.CONSOLE_ROWS_MAX
+    return site.whole(call, "uses", "uses", {"found": found, "text": text, "most": most})
 
 
 async def hits(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
     """Find addresses and applications for the search box."""
     if len(text) < _SEARCHED_CHARS_MIN:
         return []
-    found = await (await search_for(site, call)).by_text(text)
-    places = {
-        (each.application, "")
-        if text.casefold() in each.application.casefold()
-        else (each.address, each.application)
-        for each in found.programs
-    }
-    return [SearchHit(name, f"/uses?q={part(name)}", place) for name, place in sorted(places)]
+    names = sorted(await (await search_for(site, call)).applications(text))
+    if matching := [each for each in names if text.casefold() in each.casefold()]:
+        return [SearchHit(each, f"/uses?q={part(each)}") for each in matching]
+    return [SearchHit(text, f"/uses?q={part(text)}", " ".join(names[:3]))] if names else []

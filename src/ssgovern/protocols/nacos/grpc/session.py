@@ -60,6 +60,8 @@ class NacosSession:
         The clients for Java and Python then ignore the response, and wait for a push.
         """
         self.client = client
+        self.next_naming_s = 0.0
+        """When to look again for the application of a client that has no name."""
         self.attention = Attention()
         self.is_open = True
         self.has_left = False

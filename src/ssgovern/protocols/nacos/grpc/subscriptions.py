@@ -39,6 +39,8 @@ _logger = logging.getLogger("ssgovern.nacos")
 _PUSHES_PER_TURN = 256
 """The pushes of one turn of the event loop share one write to each connection."""
 _SERVICES_PER_TURN = 32
+_NAMING_PAUSE_S = 15.0
+"""Looking for an unnamed client's application is costly, and an open page asks every second."""
 
 
 @dataclass(slots=True)
@@ -231,9 +233,12 @@ class NacosSubscriptions:
 
     def readers(self) -> Iterator[PortReader]:
         """Yield the clients that subscribe or listen to anything."""
+        now_s = self._loop.time()
         for session in dict.fromkeys((*self._services, *self._items)):
-            client = session.client = self._stored.followers.named(session.client)
-            topics = partial(self._topics_of, session)
+            if now_s >= session.next_naming_s:
+                session.next_naming_s = now_s + _NAMING_PAUSE_S
+                session.client = self._stored.followers.named(session.client)
+            client, topics = session.client, partial(self._topics_of, session)
             yield PortReader(client.application, client.address, client.stated_address, topics)
 
     def _topics_of(self, session: NacosSession) -> list[ServiceKey]:

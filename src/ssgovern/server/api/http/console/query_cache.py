@@ -19,7 +19,6 @@ from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
 from ssgovern.sdk.client.operating.access import TokenUses, merged_uses
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
-from ssgovern.sdk.client.operating.applications import applications_of
 from ssgovern.sdk.client.operating.audit import AuditPage
 from ssgovern.sdk.client.operating.observed import EventFilter, EventPage, SessionPage
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
@@ -158,8 +157,7 @@ class QueryCache:
         """Return the subscribers of a service."""
 
         async def ask() -> ServiceSubscribers:
-            registry = await self.cluster_client.registry(key.namespace)
-            return await applications_of(registry, key, _TIMEOUT_S)
+            return await self.cluster_client.applications(key, _TIMEOUT_S)
 
         return await self.fetch(("subscribers", key), ask)
 

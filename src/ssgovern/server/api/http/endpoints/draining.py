@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from ssgovern import limits
 from ssgovern.model import ORIGIN, LogPosition
-from ssgovern.sdk.client.operating.applications import applications_of
 from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.server.api.cluster_client import ClusterClient
@@ -32,14 +31,14 @@ async def subscribers(context: ApiContext, request: ApiRequest) -> Answer:
     query = request.query
     assert isinstance(query, parameters.SubscribersQuery), "the operation declares this type"
     key = key_of(request)
-    registry = await context.backend.cluster_client.registry(key.namespace)
-    timeout_s = limits.HTTP_FORWARD_MS / 1000.0
+    cluster_client, timeout_s = context.backend.cluster_client, limits.HTTP_FORWARD_MS / 1000.0
     if query.lacking:
+        registry = await cluster_client.registry(key.namespace)
         # The clients of other protocols report nothing, so their node stands for them here.
         found = await registry.subscribers(key.service, group=key.group, timeout=timeout_s)
         wanted = found.lacking(position_in(query.lacking))
     else:
-        found = await applications_of(registry, key, timeout_s)
+        found = await cluster_client.applications(key, timeout_s)
         wanted = found.subscribers
     return Answer(
         bodies.Subscribers(
