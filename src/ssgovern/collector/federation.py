@@ -88,11 +88,13 @@ class Federation:
     async def answer_json(self, body: bytes) -> bytes:
         """Answer a node's question."""
         query, question = parse_question(body)
-        return await self._answer(query, question, lambda each: encoded_answer(query, each))
+        with self._writer.priority.query():
+            return await self._answer(query, question, lambda each: encoded_answer(query, each))
 
     async def partial_json(self, body: bytes) -> bytes:
         """Answer another collector's question from the local stores."""
-        return await self._in_thread(_json_of, await self._own_partial(*parse_question(body)))
+        with self._writer.priority.query():
+            return await self._in_thread(_json_of, await self._own_partial(*parse_question(body)))
 
     async def _answer(
         self, query: TelemetryQuery[A], question: Question, finish: Callable[[A], T]

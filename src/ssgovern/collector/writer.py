@@ -30,6 +30,7 @@ from ssgovern.collector.ingest.deliveries import (
 )
 from ssgovern.collector.ingest.logs import ArrivalOrder
 from ssgovern.collector.ingest.ordinary import drop_ordinary
+from ssgovern.collector.priority import QueryPriority
 from ssgovern.collector.store.counts import CountStore
 from ssgovern.collector.store.journal import RequestJournal
 from ssgovern.collector.store.levels import DAY_S, HOUR_S
@@ -87,6 +88,7 @@ class TelemetryWriter:
         self._settings = settings
         self._free_bytes = free_bytes
         self.book = AddressBook()
+        self.priority = QueryPriority()
         self._arrivals = ArrivalOrder()
         self._journal = RequestJournal(counts.directory)
         self._deferred: list[_Decoded] | None = None
@@ -144,6 +146,8 @@ class TelemetryWriter:
         for delivery in deliveries:
             if size_bytes >= limits.TELEMETRY_BODY_BYTES_MAX or rows >= _GROUP_ROWS_MAX:
                 break
+            if self._problems[_ORDINARY]:
+                self.priority.let_pass()
             try:
                 body = plain_body(delivery)
                 size_bytes += len(body)

@@ -319,11 +319,12 @@ class _EmitterSpans:
         """Add HTTP calls without a status, some of whose outcomes only the whole span shows."""
         by_class: dict[int | None, list[bytes]] = {}
         for each in group[2]:
-            is_answered = not traits[1] and each in self._sender.answered
-            is_left = self._sender.is_go and _GO_CANCELLED in each
-            by_class.setdefault(2 if is_answered else ABANDONED if is_left else None, []).append(
-                each
-            )
+            status_class = None
+            if not traits[1] and each in self._sender.answered:
+                status_class = 2
+            elif self._sender.is_go and _GO_CANCELLED in each:
+                status_class = ABANDONED
+            by_class.setdefault(status_class, []).append(each)
         for status_class, some in by_class.items():
             self._add_outgoing(traits, self._grouped(some)[0][traits], status_class=status_class)
 

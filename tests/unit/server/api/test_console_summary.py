@@ -118,6 +118,26 @@ def test_concurrent_pages_share_one_query() -> None:
     assert nodes.asked == [MessageType.AUDIT]
 
 
+def test_a_costly_query_outlasts_the_page_that_stopped_waiting() -> None:
+    """The page's live update gets its result, and does not start it again."""
+    started: list[int] = []
+
+    async def ask() -> None:
+        queries, done = QueryCache(cast("ClusterClient", None)), asyncio.Event()
+
+        async def costly() -> bool:
+            started.append(1)
+            return await done.wait()
+
+        waited = await queries.within(0.01).fetch(("costly",), costly, rests=True)
+        assert isinstance(waited, UnavailableError)
+        done.set()
+        assert await queries.fetch(("costly",), costly, rests=True) is True
+
+    in_loop(ask)
+    assert len(started) == 1
+
+
 def test_a_search_names_nodes_that_did_not_answer_and_counts_shards_without_one(
     site: Part,
 ) -> None:

@@ -242,19 +242,20 @@ class QueryCache:
         """Return a query's cached or fresh result, or its error.
 
         A result is reused for `fresh_s` seconds. If `lasts` is true, a successful result is reused
-        until it is evicted or invalidated. With `rests`, a slow result is reused for longer.
+        until it is evicted or invalidated. With `rests`, a slow result is reused for longer, and
+        its query, which must have a deadline, goes on when a loading page stops waiting.
         """
         loop = asyncio.get_running_loop()
         cached = self._results.setdefault(cache_key, _CachedResult())
         self._results.move_to_end(cache_key)
         if len(self._results) > limits.CONSOLE_ANSWERS_MAX:
             self._results.popitem(last=False)
-        try:
-            async with asyncio.timeout(self._timeout_s), cached.lock:
+
+        async def refresh() -> None:
+            async with cached.lock:
                 is_for_ever = lasts and not isinstance(cached.answer, SsGovernError | None)
-                if rests:
-                    fresh_s = max(fresh_s, cached.rest_s)
-                if loop.time() - cached.answered_s >= fresh_s and not is_for_ever:
+                reused_s = max(fresh_s, cached.rest_s) if rests else fresh_s
+                if loop.time() - cached.answered_s >= reused_s and not is_for_ever:
                     began_s, cached.rest_s = loop.time(), 0.0
                     try:
                         cached.answer = await ask()
@@ -262,6 +263,16 @@ class QueryCache:
                     except SsGovernError as error:
                         cached.answer = error
                     cached.answered_s = loop.time()
+
+        try:
+            async with asyncio.timeout(self._timeout_s):
+                if rests and self._timeout_s is not None:
+                    # The page's live update comes next, and must not start a costly query again.
+                    if cached.loading is None or cached.loading.done():
+                        cached.loading = loop.create_task(refresh(), name="a page's query")
+                    await asyncio.shield(cached.loading)
+                else:
+                    await refresh()
         except TimeoutError:
             return UnavailableError(STILL_WAITING, query="running")
         # The cast is safe, because all queries with the same key have the same result type.
@@ -271,10 +282,11 @@ class QueryCache:
 class _CachedResult:
     """A query's latest result. The lock lets concurrent pages share one refresh."""
 
-    __slots__ = ("answer", "answered_s", "lock", "rest_s")
+    __slots__ = ("answer", "answered_s", "loading", "lock", "rest_s")
 
     def __init__(self) -> None:
         self.lock = asyncio.Lock()
+        self.loading: asyncio.Task[None] | None = None
         self.answered_s = -math.inf
         self.rest_s = 0.0
         self.answer: object = None
