@@ -44,6 +44,7 @@ def test_a_colleague_from_nacos_logs_in_and_does_the_daily_work(
             ("providers:com.shop.Pay:1.0:", {"application": "pay", "methods": "charge,refund"}),
         ):
             site.registry.register(name, host="10.0.0.7", port=20880, metadata=metadata)
+        site.registry.register("consumers:com.shop.Pay:1.0:", host="10.0.0.9", port=1, weight=0)
         url = f"http://127.0.0.1:{site.http_port}"
         with browser.new_context(base_url=url, locale="zh-CN") as context:
             context.set_default_timeout(90_000)
@@ -77,7 +78,7 @@ def test_a_colleague_from_nacos_logs_in_and_does_the_daily_work(
             expect(page.get_by_role("alert")).to_contain_text("密码已修改")
             log_in(READER)
             page.wait_for_url(f"{url}/")
-            shot(page, "converted")
+            expect(page.locator("main")).to_contain_text("一切正常")
 
             for name in ("pay", "providers:com.shop.Pay:1.0:"):
                 poll = {"serviceName": name, "app": "<b>web", "clientIP": "10.0.0.8"}
@@ -98,6 +99,7 @@ def test_a_colleague_from_nacos_logs_in_and_does_the_daily_work(
             accessible(page)
             shot(page, "metadata")
             page.locator("#metadata-save").click()
+            expect(page.locator(".toast.warn")).to_contain_text("元数据已修改")
             expect(page.locator("#instances")).to_contain_text("release=1.10")
             [instance] = site.registry.get("pay")
             assert instance.metadata == {"dubbo.endpoints": "[]", "release": "1.10"}

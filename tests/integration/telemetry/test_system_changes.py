@@ -207,6 +207,21 @@ def test_stops_crashes_returns_and_authors_are_told_apart(tmp_path: Path) -> Non
     with_nacos(tmp_path, body, GUARDED)
 
 
+def test_a_promoted_trial_is_no_rollback(tmp_path: Path) -> None:
+    """Regression: the list said that the new version restores the trial."""
+
+    async def body(served: Served) -> None:
+        items, node = served.registry.configuration, served.node
+        await items.publish("a", "1")
+        await items.publish("a", "2", audience=ssgovern.Audience(names=("10.0.0.1",)))
+        await items.promote("a")
+        telemetry = node.server.services["telemetry"]
+        found = await list_changes(telemetry, node.cluster_client, ChangesQuery(), ChangeRights())
+        assert "a #3 promotes trial #2" in [each.text for each in found.changes]
+
+    with_nacos(tmp_path, body)
+
+
 def test_a_shared_item_concerns_its_readers_and_its_namesake(changing: Changing) -> None:
     """A service's list has the shared items that it follows or that bear its name, and no more."""
     with changing.client("shared", "cart") as registry:

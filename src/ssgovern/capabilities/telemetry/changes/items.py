@@ -74,7 +74,10 @@ async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChang
     found.sort(key=lambda each: -each[2].published_at_ms)
     changes = []
     for count, (key, item, version) in enumerate(found[: scan.limit], 1):
-        changes.append(change_of(key, version, _replaced(item, version), item.last))
+        source = item.decoded(version.restores) if version.restores else None
+        was_trial = source is not None and source.HasField("audience")
+        replaced = _replaced(item, version)
+        changes.append(change_of(key, version, replaced, item.last, was_trial=was_trial))
         if count % _SLICE == 0:
             await asyncio.sleep(0)
     more = len(found) > scan.limit or next(versions, None) is not None
@@ -115,7 +118,12 @@ def _owner(name: str) -> str:
 
 
 def change_of(
-    key: ServiceKey, version: pb.ConfigVersion, replaced: int | None, newest: int
+    key: ServiceKey,
+    version: pb.ConfigVersion,
+    replaced: int | None,
+    newest: int,
+    *,
+    was_trial: bool = False,
 ) -> SystemChange:
     """Describe a version of an item. `replaced` is as `_replaced` returns it."""
     document, number = DocumentName.from_item(key.service), version.version
@@ -125,6 +133,8 @@ def change_of(
         done = Text("deleted", "已删除")
     elif version.HasField("audience"):
         done = Text("put on trial", "开始灰度")
+    elif was_trial:
+        done = Text(f"promotes trial #{version.restores}", f"全量发布灰度版本 #{version.restores}")
     elif version.restores:
         done = Text(f"restores #{version.restores}", f"回滚到 #{version.restores}")
     else:

@@ -542,7 +542,7 @@ class Console:
             call.scope[reading.WANTED] = [("weight", "", form.get("weight", ""))]
         did = await actions.on_instance(self._site, call, call.names["instance"], form)
         told = f"{did.text}; {did.warning}" if did.warning else did.text
-        return action_response(told, failed=bool(did.warning) or not did.is_complete)
+        return action_response(told, failed=not did.is_complete, warns=bool(did.warning))
 
     async def _on_instances(self, call: ConsoleCall) -> Response:
         key, action, renderer = key_of(call), call.names["action"], call.renderer
@@ -555,7 +555,7 @@ class Console:
         warnings = sorted({each.warning for each in outcomes} - {""})
         did = renderer.say(f"did_{action}_n", n=len(outcomes) - len(failed))
         return action_response(
-            "; ".join([did, *failed, *warnings]), failed=bool(failed or warnings)
+            "; ".join([did, *failed, *warnings]), failed=bool(failed), warns=bool(warnings)
         )
 
     async def _access_form(self, call: ConsoleCall) -> Response:

@@ -184,11 +184,18 @@ def html(text: str, status: int = 200) -> Response:
     return Response(text, status, media_type="text/html")
 
 
-def action_response(sentence: str, secret: str = "", *, failed: bool = False) -> Response:
-    """Return an action's result as JSON. The page shows `secret` once."""
+def action_response(
+    sentence: str, secret: str = "", *, failed: bool = False, warns: bool = False
+) -> Response:
+    """Return an action's result as JSON. The page shows `secret` once.
+
+    With `warns`, the action is done, but its effect is not confirmed everywhere.
+    """
     body: dict[str, object] = {"told": sentence}
     if secret:
         body["secret"] = secret
-    if failed:
+    if failed or warns:
         body["failed"] = True
+    if warns and not failed:
+        body["warns"] = True
     return Response(json.dumps(body), media_type="application/json")

@@ -41,6 +41,12 @@ class ServiceCounts(NamedTuple):
         return self.instances - self.available
 
 
+def _counts(key: ServiceKey, instances: int, available: int, revision: int) -> ServiceCounts:
+    # Dubbo's consumers only announce themselves, so that they take no calls is no fault.
+    is_of_consumers = key.service.startswith("consumers:")
+    return ServiceCounts(key, instances, instances if is_of_consumers else available, revision)
+
+
 _KEY = attrgetter("key")
 
 
@@ -127,7 +133,7 @@ class ClusterSummary:
             if known is not None and known[0] == state.position:
                 continue
             lines = [
-                ServiceCounts(each.key, len(each.instances), each.available, each.revision)
+                _counts(each.key, len(each.instances), each.available, each.revision)
                 for each in state.services.values()
                 if each.instances
             ]
@@ -212,7 +218,7 @@ class ClusterSummary:
                 for each in page.services:
                     key = each.service
                     found.append(
-                        ServiceCounts(
+                        _counts(
                             ServiceKey(key.namespace, key.group, key.service),
                             each.instances,
                             each.available,

@@ -294,7 +294,7 @@
     el.className = "toast " + kind;
     el.textContent = text;
     byId("toasts").append(el);
-    setTimeout(() => el.remove(), kind === "bad" ? 12000 : 5000);
+    setTimeout(() => el.remove(), kind === "good" ? 5000 : 12000);
   }
   document.addEventListener("ssgovern:failed", (e) => toast(e.detail, "bad"));
   // The result of an action that led to this page.
@@ -422,7 +422,8 @@
           location.href = elt.dataset.then;
           return;
         }
-        if (result.told && !result.secret) toast(result.told, result.failed ? "bad" : "good");
+        const kind = result.warns ? "warn" : result.failed ? "bad" : "good";
+        if (result.told && !result.secret) toast(result.told, kind);
         return;
       }
       // Forms show errors next to their fields, and an editor shows that the log-in has ended.
