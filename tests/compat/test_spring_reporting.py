@@ -7,6 +7,7 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 import httpx
@@ -213,6 +214,11 @@ def test_a_gateway_is_shown(watched: Watched, release: str, main: str) -> None:
         # Three impatient users are excused for each instance.
         assert watched.counts(service=name)["GET /api/**"][1] == 1 + 12 - 3
         assert watched.counts("service", caller=name)["flaky"][1] >= 1 + 12 - 6
+        # Netty may cancel an exchange whose user has the whole response, and closes at once.
+        for _ in range(300):
+            assert watched.call(edge, "/fixed/200", connection="close") == 200
+        fixed_calls = partial(watched.counts, "status", service=name, route="/fixed/**")
+        becomes(fixed_calls, {"2xx": (301, 0)})
 
 
 def test_rules_settings_and_a_killed_collector(watched: Watched) -> None:
@@ -233,6 +239,24 @@ def test_rules_settings_and_a_killed_collector(watched: Watched) -> None:
     assert (counted["rule"], passed, refused) == ("till.limit#few", 3, 2)
     # Without Actuator, the class Metrics has no registry of its own.
     becomes(lambda: sold(watched, "till"), [3])
+
+
+def test_asynchronous_requests_and_a_reloaded_log(watched: Watched) -> None:
+    """A Callable counts once and frees its place, and lines arrive after Logback's reset."""
+    watched.spring.site.apply(
+        "{kind: limit, service: later, rules: [{concurrency: 2}]}", options=""
+    )
+    app = watched.start("later", "boot3")
+    assert {watched.call(app, "/later/200") for _ in range(20)} == {200}
+    assert watched.call(app, "/later/500") == 500
+    becomes(lambda: watched.counts(service="later"), {"GET /later/{script}": (21, 1)})
+    assert watched.call(app, "/reload-log") == 200
+
+    def arrives() -> bool:
+        assert watched.call(app, "/sell/item/reloaded") == 200
+        return "few left of reloaded" in str(watched.ask("logs", service="later"))
+
+    becomes(arrives, expected=True)
 
 
 @pytest.mark.skipif(
@@ -265,17 +289,21 @@ def test_dubbo_is_counted_and_traced(watched: Watched) -> None:
 
 @pytest.mark.parametrize("bridge", ["otel", "brave"])
 def test_micrometers_trace_is_continued(watched: Watched, bridge: str) -> None:
-    """The starter starts no trace of its own beside Micrometer Tracing."""
-    name = f"traced-{bridge}"
-    app = watched.start(name, "boot3", having=f"actuator tracing {bridge}")
-    for client in ("template", "feign"):
-        assert watched.call(app, f"/flaky/{client}/200") == 200
-        [header] = watched.flaky.received[-1].headers.get_all("traceparent", [])
+    """A call counts once and a failure has its spans, whether or not the library exports them."""
+    name, url = f"traced-{bridge}", f"http://127.0.0.1:{watched.collector.port}/v1/traces"
+    settings = ["management.tracing.sampling.probability=1"]
+    settings += [f"management.otlp.tracing.endpoint={url}"] * (bridge == "otel")
+    app = watched.start(name, "boot3", *settings, having=f"actuator tracing {bridge}")
+    assert watched.call(app, "/flaky/template/500") == 500
+    [header] = watched.flaky.received[-1].headers.get_all("traceparent", [])
+    trace = header.split("-")[1]
     assert watched.call(app, "/sell/item/a") == 200
-    becomes(lambda: sum(e[0] for e in watched.counts(service=name).values()), 3)
-    lines = watched.ask("logs", service=name)["logs"]
-    [line] = [each for each in lines if each["body"].startswith("few left")]
-    assert line["trace_id"] == line["attributes"]["traceId"] != header.split("-")[1]
+    app.stop()
+    routes = {"GET /flaky/{client}/{script}": (1, 1), "GET /sell/item/{name}": (1, 0)}
+    assert watched.counts(service=name) == routes
+    found = watched.ask(f"traces/{trace}")
+    assert [each["kind"] for each in found["spans"]].count("server") == 1
+    assert [each["level"] for each in found["logs"]] == ["error"]
 
 
 @pytest.mark.skipif(not is_installed("java"), reason="OpenTelemetry's agent is not installed")

@@ -242,3 +242,21 @@ def test_tags_outlive_the_node_and_rights_are_judged_by_service(site: Site) -> N
     with _http(site, site.env["SS_GOVERN_TOKEN"]) as http:
         audit = http.get("../../audit").text
     assert audit.count("/following/") == 3, "only the refused requests are audited"
+
+
+def test_a_program_learns_its_own_report_settings(site: Site) -> None:
+    """A service's item wins, a bad item is named, and another service's settings are refused."""
+    if "SS_GOVERN_TOKEN" not in site.env:
+        _restart(site, with_access=True)
+    for owner, text in (("ssg-all", "trace_share=5%\nlog_level=error"), ("cart", "log-level=info")):
+        site.run(f"config publish - --as @{owner}/ssg-report.properties", text)
+    role = ("access", "roles", "set", "cart", "--grant", "default default/cart register")
+    assert run_forked(*role, env=site.env).returncode == 0
+    token = json.loads(site.run("access tokens create --role cart --json"))["token"]
+    with _http(site, token) as http:
+        found = http.get("reporting/cart").json()
+        assert found["settings"] == {"trace_share": "0.05", "log_level": "20"}
+        assert (found["collectors"], found["tls"], found["problem"]) == ([], False, "")
+        assert http.get("reporting/stock").status_code == 403
+        site.run("config publish - --as @cart/ssg-report.properties", "log_level=loud")
+        assert "@cart/ssg-report.properties is ignored" in http.get("reporting/cart").text

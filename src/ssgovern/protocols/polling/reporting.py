@@ -73,6 +73,6 @@ GET_REPORTING = Operation(
     _reporting,
     errors=FORWARDED,
     anywhere=True,
-    other_action="register",
-    action="telemetry-write",
+    other_action="telemetry-write",
+    action="register",
 )

@@ -4,7 +4,9 @@ import io.micrometer.core.instrument.Metrics;
 import io.ssgovern.spring.Guarded;
 import java.net.URI;
 import java.time.Duration;
+import java.util.concurrent.Callable;
 import org.apache.commons.logging.LogFactory;
+import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.cloud.openfeign.FeignClient;
@@ -45,6 +47,19 @@ class Reported {
   @GetMapping("/boom")
   String boom() {
     throw new IllegalStateException("no price", new ArithmeticException("root cause"));
+  }
+
+  @GetMapping("/later/{script}")
+  Callable<String> later(@PathVariable("script") String script) {
+    RestTemplate client = beans.getBean(RestTemplate.class);
+    return () -> client.getForObject("http://flaky/" + script, String.class);
+  }
+
+  /** Removes every appender, as a refresh with Spring's bootstrap context does. */
+  @GetMapping("/reload-log")
+  void reloadLog() throws ReflectiveOperationException {
+    Object logging = LoggerFactory.getILoggerFactory();
+    logging.getClass().getMethod("reset").invoke(logging);
   }
 
   @GetMapping("/fixed/{client}/{port}")

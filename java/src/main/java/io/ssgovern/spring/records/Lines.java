@@ -7,6 +7,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.WeakHashMap;
 import java.util.function.Supplier;
+import java.util.regex.Pattern;
 
 /**
  * Queues copies of the application's log lines, with their trace and lane. Mirrors the SDK's {@code
@@ -28,10 +29,12 @@ public final class Lines {
   private static final int MESSAGE_CHARS_MAX = 512;
   private static final int CAUSES_MAX = 8;
   private static final int EXTRAS_MAX = 32;
-  private static final String OWN_LOGGERS = "io.ssgovern.spring.reporting";
 
-  /** Boot's security logs its generated password as a warning. */
-  private static final String PASSWORD_LOGGER = "UserDetailsServiceAutoConfiguration";
+  /** The reporter's own loggers, and those that write a password or an access key. */
+  private static final Pattern LEFT_OUT =
+      Pattern.compile(
+          "io[.]ssgovern[.]spring[.]reporting|com[.]alibaba[.]nacos[.]"
+              + "|.*UserDetailsServiceAutoConfiguration");
 
   /** The request in which a line was written. */
   public static final class Origin {
@@ -64,9 +67,7 @@ public final class Lines {
 
   /** Whether a line is worth passing to {@link #add}. */
   public boolean wants(int severity, String logger) {
-    return severity >= level
-        && !logger.startsWith(OWN_LOGGERS)
-        && !logger.endsWith(PASSWORD_LOGGER);
+    return severity >= level && !LEFT_OUT.matcher(logger).lookingAt();
   }
 
   /** Queues a line. {@code thrown} may be null, and {@code extras} are those of the MDC. */
@@ -82,7 +83,7 @@ public final class Lines {
     Trace span = origin.span == null ? recorder.foreign() : origin.span;
     boolean isLeftOut =
         severity < ERROR
-            && (span == null || !span.isSampled())
+            && (span == null || !span.isChosen)
             && (span == null ? recorder.runtime.random() : span.point()) >= share;
     if (isLeftOut || !recorder.outbox.lines.admits()) {
       return;

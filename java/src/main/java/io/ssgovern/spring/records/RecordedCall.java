@@ -46,7 +46,7 @@ abstract class RecordedCall {
     durationS = recorder.runtime.nowS() - startedS;
     recorder.counts.add(kind, durationS);
     int outcome = kind.statusClass;
-    if (span.isSampled()) {
+    if (span.isChosen) {
       return "sampled";
     } else if (outcome == Kind.NO_ANSWER || outcome == Kind.ABANDONED || outcome == 5) {
       return "error";
@@ -57,7 +57,7 @@ abstract class RecordedCall {
   /** Queues the span of a call that has been counted. */
   final void keep(String reason) {
     Backlog backlog = "sampled".equals(reason) ? recorder.outbox.sampled : recorder.outbox.notable;
-    if (span.isExported() || !backlog.admits()) {
+    if (span.isExported || !backlog.admits()) {
       return;
     }
     Map<String, Object> attributes = new LinkedHashMap<>();

@@ -15,7 +15,7 @@ import java.util.function.Supplier;
  * <p>No I/O. Safe for any thread, except for the methods that end an interval.
  */
 public final class Recorder {
-  /** The traces that are always sampled at the start. After a quiet interval, one more is. */
+  /** The traces that are always sampled at the start. Each interval has one more. */
   private static final int FIRST_TRACES = 5;
 
   private static final int CALLER_CHARS_MAX = 512;
@@ -25,6 +25,9 @@ public final class Recorder {
 
   /** Returns the {@code traceparent} of a tracing library's span in this thread, or null. */
   public volatile Supplier<String> foreignSpan = () -> null;
+
+  /** Whether that library's sampled spans reach a collector, and not only Zipkin, for example. */
+  public volatile boolean isForeignExported = true;
 
   /** Whether OpenTelemetry's agent writes the headers of the trace. */
   public volatile boolean hasAgent;
@@ -36,7 +39,6 @@ public final class Recorder {
   private final String version;
   private final CallSamples callSamples;
   private final AtomicInteger tracesDue = new AtomicInteger(FIRST_TRACES);
-  private volatile boolean hasTraced;
   private volatile boolean isOn;
   private volatile double share;
 
@@ -70,6 +72,8 @@ public final class Recorder {
       span = sender == null ? root() : sender.child();
     } else if (sender != null) {
       span.adopt(sender);
+    } else if (!isForeignExported) {
+      span.isChosen |= isDue();
     }
     span.came = header;
     ServedCall call = new ServedCall(this, span, request, callerOf(request), lane);
@@ -91,13 +95,17 @@ public final class Recorder {
     // A gateway forwards its request's header, and does not mean to name a parent by it.
     String own = call.header("traceparent");
     Trace named = own == null || served != null && own.equals(served.came) ? null : foreign(own);
-    Trace ofLibrary = named == null ? foreign() : named;
-    Trace parent = ofLibrary == null ? served : ofLibrary;
-    Trace span = parent == null ? root() : parent.child();
+    Trace parent = served != null && served.isForeign ? null : foreign();
+    parent = parent == null ? served : parent;
+    Trace span = named != null ? named : parent == null ? root() : parent.child();
+    if (named != null && served != null) {
+      named.adopt(served);
+    }
     String template = route.isEmpty() ? Routes.guess(call.path) : route;
     SentCall sent = new SentCall(this, span, served, callee, call.method, template, lane);
     if (named == null && !hasAgent) {
-      sent.passed = span.isExported() ? parent : span;
+      // A library's store does not have our span, so the callee continues the library's own.
+      sent.passed = span.isForeign && span.isSampled() ? parent : span;
     }
     return sent;
   }
@@ -131,10 +139,7 @@ public final class Recorder {
           }
         });
     outbox.addCalls(timeMs, drained);
-    if (!hasTraced) {
-      tracesDue.accumulateAndGet(1, Math::max);
-    }
-    hasTraced = false;
+    tracesDue.accumulateAndGet(1, Math::max);
   }
 
   /** Queues the samples of one moment. */
@@ -153,22 +158,24 @@ public final class Recorder {
     return foreign(foreignSpan.get());
   }
 
-  private static Trace foreign(String header) {
+  private Trace foreign(String header) {
     Trace found = Trace.parse(header, null);
     if (found != null) {
       found.isForeign = true;
+      found.isExported = isForeignExported && found.isSampled();
+      // By the trace's id, so that every service chooses the same traces.
+      found.isChosen = !isForeignExported && found.point() < share;
     }
     return found;
   }
 
   private Trace root() {
-    boolean isSampled =
-        share > 0
-            && (tracesDue.get() > 0 && tracesDue.getAndDecrement() > 0 || runtime.random() < share);
-    if (isSampled) {
-      hasTraced = true;
-    }
-    return Trace.root(isSampled);
+    return Trace.root(isDue() || runtime.random() < share);
+  }
+
+  /** Whether a new trace is one of those that even a quiet service has. */
+  private boolean isDue() {
+    return share > 0 && tracesDue.get() > 0 && tracesDue.getAndDecrement() > 0;
   }
 
   private static String callerOf(Facts.Message request) {

@@ -38,6 +38,12 @@ public final class Trace {
   /** Whether a tracing library has made this span, or an ancestor in this process. */
   boolean isForeign;
 
+  /** Whether that library sends this trace to a collector, so that our spans would repeat it. */
+  boolean isExported;
+
+  /** Whether the starter sends the spans of this trace even if they neither fail nor are slow. */
+  boolean isChosen;
+
   /** The first calls of a request, which become spans too if one of them or the request does. */
   private List<SentCall> calls;
 
@@ -48,6 +54,7 @@ public final class Trace {
     this.low = low;
     this.id = id;
     this.flags = flags;
+    isChosen = isSampled();
   }
 
   /** Returns the span that a {@code traceparent} names. Returns null for null or a bad header. */
@@ -83,14 +90,17 @@ public final class Trace {
     child.parentId = id;
     child.state = state;
     child.isForeign = isForeign;
+    child.isExported = isExported;
+    child.isChosen = isChosen;
     return child;
   }
 
-  /** Notes the sender of the request that this span of a tracing library stands for. */
-  void adopt(Trace sender) {
-    if (sender.high == high && sender.low == low) {
-      parentId = sender.id;
-      state = sender.state;
+  /** Notes the parent of a tracing library's span, unless that is in another trace. */
+  void adopt(Trace parent) {
+    if (parent.high == high && parent.low == low) {
+      parentId = parent.id;
+      state = parent.state;
+      isChosen = parent.isForeign ? parent.isChosen : isChosen;
     }
   }
 
@@ -105,11 +115,6 @@ public final class Trace {
   /** Returns a number in [0, 1) that is the same in every service of this trace. */
   double point() {
     return (low & 0xffffffffL) / 0x1p32;
-  }
-
-  /** Whether a tracing library sends the spans of this trace, so that ours would repeat them. */
-  boolean isExported() {
-    return isForeign && isSampled();
   }
 
   /** Returns the header {@code traceparent} that names this span. */

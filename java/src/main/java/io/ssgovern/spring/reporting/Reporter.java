@@ -16,6 +16,7 @@ import java.nio.file.Paths;
 import java.util.DoubleSummaryStatistics;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.Objects;
 import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.TimeUnit;
 import org.apache.commons.logging.Log;
@@ -108,7 +109,8 @@ final class Reporter implements ApplicationListener<ApplicationEvent>, AutoClose
       return;
     }
     if (!TracingAgent.IS_PRESENT && ClassUtils.isPresent("io.micrometer.tracing.Tracer", null)) {
-      recorder.foreignSpan = MicrometerSpans.of(context);
+      MicrometerSpans.connect(
+          context, recorder, Objects.toString(registrar.instanceName(), follower.host));
     }
     if (ClassUtils.isPresent("io.micrometer.core.instrument.MeterRegistry", null)) {
       meters = Meters.of(context, delivery);

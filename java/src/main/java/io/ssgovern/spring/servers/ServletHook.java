@@ -60,10 +60,12 @@ final class ServletHook extends HttpHook implements Filter {
         chain.doFilter(request, response);
       }
     } catch (ServletException | IOException | RuntimeException | Error e) {
+      ending.readRoute();
       ending.fail(e);
       throw e;
     } finally {
       Current.swap(before);
+      ending.readRoute();
       if (request.isAsyncStarted()) {
         request.getAsyncContext().addListener(ending);
       } else {
@@ -90,13 +92,17 @@ final class ServletHook extends HttpHook implements Filter {
     private final Arrival arrival;
     private final HttpServletRequest request;
     private final HttpServletResponse response;
-    private final String contextPath;
+    private volatile String route;
 
     Ending(Arrival arrival, HttpServletRequest request, HttpServletResponse response) {
       this.arrival = arrival;
       this.request = request;
       this.response = response;
-      contextPath = request.getContextPath();
+    }
+
+    /** Reads the route after the first dispatch, because that of an error page replaces it. */
+    void readRoute() {
+      route = routeOf(request.getContextPath(), request.getAttribute(SERVLET_PATTERN));
     }
 
     void fail(Throwable thrown) {
@@ -106,7 +112,7 @@ final class ServletHook extends HttpHook implements Filter {
 
     void end(int status) {
       arrival.release();
-      arrival.count(status, routeOf(contextPath, request.getAttribute(SERVLET_PATTERN)));
+      arrival.count(status, route);
     }
 
     @Override

@@ -1,29 +1,64 @@
 package io.ssgovern.spring.tracing;
 
+import io.micrometer.common.KeyValue;
+import io.micrometer.common.KeyValues;
+import io.micrometer.observation.Observation;
+import io.micrometer.observation.ObservationRegistry;
 import io.micrometer.tracing.TraceContext;
 import io.micrometer.tracing.Tracer;
-import java.util.function.Supplier;
-import org.springframework.beans.factory.BeanFactory;
+import io.ssgovern.spring.records.Recorder;
+import java.util.stream.Stream;
+import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.util.ClassUtils;
 
-/** Reads the spans of Micrometer Tracing, so that the starter continues the application's trace. */
+/** Micrometer Tracing, whose trace the starter continues instead of starting a second one. */
 public final class MicrometerSpans {
   private static final String ZEROS = "0000000000000000";
+  private static final String OTLP = "io.opentelemetry.exporter.otlp.";
 
   private MicrometerSpans() {}
 
-  /** Returns a function that gives the traceparent of this thread's span, or null. */
-  public static Supplier<String> of(BeanFactory beans) {
+  /** Lets a recorder read the spans of the application's tracer, if it has one. */
+  public static void connect(ListableBeanFactory beans, Recorder recorder, String instance) {
     Tracer tracer = beans.getBeanProvider(Tracer.class).getIfUnique(() -> Tracer.NOOP);
-    return () -> {
-      TraceContext span = tracer.currentTraceContext().context();
-      if (span == null) {
-        return null;
-      }
-      // Brave may use ids of 64 bits.
-      String trace =
-          span.traceId().length() == ZEROS.length() ? ZEROS + span.traceId() : span.traceId();
-      String flags = Boolean.TRUE.equals(span.sampled()) ? "-01" : "-00";
-      return "00-" + trace + "-" + span.spanId() + flags;
-    };
+    if (tracer == Tracer.NOOP) {
+      return;
+    }
+    recorder.isForeignExported =
+        Stream.of(OTLP + "http.trace.OtlpHttpSpanExporter", OTLP + "trace.OtlpGrpcSpanExporter")
+            .filter(each -> ClassUtils.isPresent(each, null))
+            .anyMatch(
+                each ->
+                    beans.getBeanNamesForType(ClassUtils.resolveClassName(each, null)).length > 0);
+    recorder.foreignSpan = () -> headerOf(tracer.currentTraceContext().context());
+    if (recorder.isForeignExported) {
+      KeyValues marks = KeyValues.of("ssg.instance", instance, "ssg.counted", TracingAgent.COUNTED);
+      beans
+          .getBeanProvider(ObservationRegistry.class)
+          .forEach(each -> each.observationConfig().observationFilter(one -> marked(one, marks)));
+    }
+  }
+
+  /** A collector knows an HTTP call only by OpenTelemetry's name for its method. */
+  private static Observation.Context marked(Observation.Context span, KeyValues marks) {
+    KeyValue method = span.getLowCardinalityKeyValue("method");
+    if (method != null && String.valueOf(span.getName()).startsWith("http.")) {
+      span.addHighCardinalityKeyValue(KeyValue.of("http.request.method", method.getValue()));
+    }
+    return span.addHighCardinalityKeyValues(marks);
+  }
+
+  private static String headerOf(TraceContext span) {
+    if (span == null) {
+      return null;
+    }
+    // Brave may use ids of 64 bits.
+    String trace =
+        span.traceId().length() == ZEROS.length() ? ZEROS + span.traceId() : span.traceId();
+    return "00-"
+        + trace
+        + "-"
+        + span.spanId()
+        + (Boolean.TRUE.equals(span.sampled()) ? "-01" : "-00");
   }
 }

@@ -37,7 +37,7 @@ public final class TracingAgent {
   private static final Method IS_SAMPLED = method("api.trace.SpanContext", "isSampled");
 
   /** What the starter reports itself, so that the collector does not count it from the agent. */
-  private static final String COUNTED = "http,dubbo,jvm";
+  static final String COUNTED = "http,dubbo,jvm";
 
   private TracingAgent() {}
 

@@ -214,7 +214,7 @@ class RecordsTest {
       }
       sampled.add(reported(SPANS).size());
     }
-    assertEquals(Arrays.asList(5, 0, 1), sampled);
+    assertEquals(Arrays.asList(5, 1, 1), sampled);
   }
 
   @ParameterizedTest
@@ -251,6 +251,15 @@ class RecordsTest {
     call.end(500, null, null);
     assertTrue(reported(SPANS).isEmpty());
     recorder.foreignSpan = () -> "00" + IDS + "00";
+    recorder.serve(message("/"), "", 1).end(500, null, null, null);
+    assertEquals(1, reported(SPANS).size());
+  }
+
+  @Test
+  void traceThatGoesOnlyToZipkinKeepsItsFailures() {
+    recorder.isForeignExported = false;
+    recorder.foreignSpan = () -> "00" + IDS + "01";
+    recorder.serve(message("/"), "", 1).end(200, null, null, null);
     recorder.serve(message("/"), "", 1).end(500, null, null, null);
     assertEquals(1, reported(SPANS).size());
   }
