@@ -18,6 +18,14 @@ async def _copy(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> N
     target.close()
 
 
+async def _end_connections() -> None:
+    """End those whose program was killed a moment ago."""
+    left = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in left:
+        task.cancel()
+    await asyncio.gather(*left, return_exceptions=True)
+
+
 @contextmanager
 def balancing(port: int, targets: Iterable[int]) -> Iterator[None]:
     """Forward a port to the first target, and to the next once that refuses a connection."""
@@ -51,3 +59,4 @@ def balancing(port: int, targets: Iterable[int]) -> Iterator[None]:
             loop.call_soon_threadsafe(stop.set)
             thread.join()
             server.close()
+            runner.run(_end_connections())

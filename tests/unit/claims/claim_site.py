@@ -95,6 +95,7 @@ class Site:
         while isinstance(found, click.Group):
             found = found.get_command(click.Context(found), words.pop(0))
         options = found.make_context("ss-govern", words).params
+        del options["namespace_name"]  # The wrapper, which is skipped here, takes it.
         function = inspect.unwrap(found.callback)
         with redirect_stdout(printed := io.StringIO()), redirect_stderr(printed):
             try:
