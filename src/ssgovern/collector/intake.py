@@ -47,7 +47,9 @@ _LONG_QUEUE = 100
 _FULL_BYTES, _FULL_COMPRESSED_BYTES = 24 << 10, 4 << 10
 """The least size of OpenTelemetry's default batch, which has 512 spans or log lines."""
 _BUSY_S = 5.0
-"""For this long after a full batch, requests are answered from the journal."""
+"""For this long after a full batch or many senders, requests are answered from the journal."""
+_MANY_SENDERS = 16
+"""The number of addresses, within `_BUSY_S`, that count as many."""
 _SILENCE_S = 0.06
 """The collector stops gathering requests for a commit when none has arrived for this long."""
 _TIMER_S = 0.002
@@ -83,7 +85,9 @@ class Intake:
         self._awaited = 0.0
         """The number of queued requests at which `_arrived` is set."""
         self._losses: Counter[LossName] = Counter()
-        self._gather_from_s = self._busy_until_s = 0.0
+        self._gather_from_s = self._busy_until_s = self._senders_s = 0.0
+        self._senders: set[str] = set()
+        """The addresses that have sent since `_senders_s`."""
         self._has_full_batch = False
         self.queued_bytes = 0
 
@@ -127,6 +131,7 @@ class Intake:
         entry = delivery, future, loop.time()
         self._queue.append(entry)
         self._note_delay(entry[2] - self._queue[0][2])
+        self._note_sender(delivery.sender, entry[2])
         if _is_full(delivery):
             self._has_full_batch, self._busy_until_s = True, entry[2] + _BUSY_S
         if self._has_enough():
@@ -161,6 +166,13 @@ class Intake:
             self._has_refused |= name.why == "overload"
             if holds_counts and name.why in ("overload", "unstored"):
                 self._writer.gaps.add(self._wall_ms())
+
+    def _note_sender(self, address: str, now_s: float) -> None:
+        if now_s - self._senders_s >= _BUSY_S:
+            self._senders, self._senders_s = set(), now_s
+        self._senders.add(address)
+        if len(self._senders) >= _MANY_SENDERS:
+            self._senders, self._senders_s, self._busy_until_s = set(), now_s, now_s + _BUSY_S
 
     def _note_delay(self, delay_s: float) -> None:
         if delay_s >= limits.TELEMETRY_LATE_S:

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 import gzip
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from typing import Any
@@ -13,11 +15,14 @@ from support.telemetry import NOW_MS, Stores, span, spans_of
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.collector import intake as intake_module
 from ssgovern.collector.ingest.deliveries import TelemetryDelivery
+from ssgovern.collector.intake import Intake
 from ssgovern.collector.store.directory import CollectorDirectory
 from ssgovern.collector.store.takeover import take_over
 from ssgovern.errors import UnavailableError
 from ssgovern.model import Reach, ServiceKey
+from ssgovern.runtime.tasks import cancelled
 
 
 def _defer(stores: Stores, body: bytes, **options: Any) -> Any:
@@ -87,3 +92,23 @@ def test_a_surplus_process_leaves_its_journal_to_its_heir(tmp_path: Path) -> Non
         take_over(old, tmp_path / "a", TelemetrySettings(), NOW_MS // 1000)
     with closing(Stores(tmp_path / "a", NOW_MS + 60_000)) as stores:
         assert _calls(stores) == {"a": 1, "b": 1}
+
+
+def test_many_senders_are_answered_from_the_journal(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A few senders see their data at once, however often they send."""
+    monkeypatch.setattr(intake_module, "_BUSY_S", 3_600)
+
+    async def run(intake: Intake) -> None:
+        writing = asyncio.create_task(intake.run())
+        for addresses in (2, 16):
+            senders = (f"10.0.0.{number % addresses}" for number in range(20))
+            sent = (TelemetryDelivery("traces", spans_of("a", span()), sender=e) for e in senders)
+            await asyncio.gather(*map(intake.store, sent))
+            assert _calls(stores) == {"a": 20}
+        await cancelled(writing)
+
+    with closing(Stores(tmp_path)) as stores, ThreadPoolExecutor(1) as thread:
+        asyncio.run(run(Intake(stores.writer, thread, lambda: NOW_MS)))
+    assert stores.writer.stored["spans"] == 40
