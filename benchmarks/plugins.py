@@ -42,6 +42,7 @@ from benchmarks import (
     spring_cases,
     spring_guard_cases,
     telemetry_cases,
+    telemetry_jvm_cases,
     transaction_cases,
     zookeeper_cases,
 )
@@ -86,6 +87,7 @@ NODE = Section(
         *coexistence.CASES,
         *call_cases.CASES,
         *telemetry_cases.CASES,
+        *telemetry_jvm_cases.CASES,
         *log_cases.CASES,
         *transaction_cases.CASES,
         *seata_cases.CASES,

@@ -9,6 +9,7 @@ import os
 import sys
 import time
 from contextlib import closing
+from functools import partial
 from typing import Literal
 
 import uvloop
@@ -22,7 +23,7 @@ SLICE_S = 1.5
 _PACE = 1.18 * WANTED
 """Higher than the wanted rate, because a slice also waits for its last answers."""
 _EXPORT = (
-    f"POST /v1/traces HTTP/1.1\r\nhost: {HOST}\r\ncontent-type: application/x-protobuf\r\n"
+    f"POST %b HTTP/1.1\r\nhost: {HOST}\r\ncontent-type: application/x-protobuf\r\n"
     "content-length: %d\r\n\r\n"
 ).encode()
 
@@ -42,7 +43,7 @@ async def exchange(port: int, head: str) -> bytes:
     return answer
 
 
-def template(number: int) -> list[bytes]:
+def template(number: int, count: int = SPANS) -> list[bytes]:
     """Return a request, cut wherever half of an id belongs, so that each use has new traces."""
     from opentelemetry.proto.collector.trace.v1.trace_service_pb2 import ExportTraceServiceRequest
 
@@ -53,7 +54,7 @@ def template(number: int) -> list[bytes]:
     resource = request.resource_spans.add()
     resource.resource.attributes.extend(attributes_of({"service.name": f"service-{number}"}))
     spans = resource.scope_spans.add().spans
-    for index in range(SPANS):
+    for index in range(count):
         route = f"/api/things-{index % 20}/{{id}}"
         attributes = {
             "http.request.method": "GET",
@@ -81,18 +82,21 @@ def template(number: int) -> list[bytes]:
 class SpanExporter:
     """Sends requests over connections that stay open, as OpenTelemetry's exporters do."""
 
-    def __init__(self, port: int) -> None:
-        self._port = port
+    def __init__(self, port: int, host: str = HOST) -> None:
+        """`host` is the sender's own loopback address."""
+        self._port, self._host = port, host
         self._idle: list[tuple[asyncio.StreamReader, asyncio.StreamWriter]] = []
 
     async def export(self, pieces: list[bytes]) -> None:
         """Send a template's spans as new traces, and wait until they are stored."""
-        reader, writer = (
-            self._idle.pop() if self._idle else await asyncio.open_connection(HOST, self._port)
-        )
+        await self.post("/v1/traces", os.urandom(8).join(pieces))
+
+    async def post(self, path: str, body: bytes) -> None:
+        """Send a request. Raises LoadError unless the collector stored all of it."""
+        connect = partial(asyncio.open_connection, HOST, self._port, local_addr=(self._host, 0))
+        reader, writer = self._idle.pop() if self._idle else await connect()
         try:
-            body = os.urandom(8).join(pieces)
-            writer.writelines((_EXPORT % len(body), body))
+            writer.writelines((_EXPORT % (path.encode(), len(body)), body))
             head = await reader.readuntil(b"\r\n\r\n")
             # The response has a body only if the collector rejected some spans.
             if not (head.startswith(b"HTTP/1.1 200") and b"content-length: 0\r\n" in head):

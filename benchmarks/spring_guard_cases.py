@@ -33,6 +33,7 @@ from ssgovern.sdk.rules.enforcers.starter import FULL
 
 _NACOS, _SENTINEL = "Nacos's starters", "Sentinel"
 _PROFILES = {OURS: "starter", _NACOS: "nacos", _SENTINEL: "nacos,sentinel", "JMH": "starter,jmh"}
+_PROFILES["Busy"] = "starter,busy"
 _PATH = "/orders/1"
 _LIMIT = "{{kind: limit, service: {}, rules: [{{{}}}]}}"
 _BREAKER = "{kind: breaker, service: stock, rules: [{level: service, open-when: {ratio: 50%}}]}"

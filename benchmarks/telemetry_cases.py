@@ -63,7 +63,12 @@ class _Watched:
 
     async def confirm(self) -> None:
         """Raise LoadError unless the collector stored all spans that it acknowledged."""
-        [state] = json.loads(await self.get("status"))["collectors"]
+        # The last requests may still be in the collector's journal.
+        for _ in range(20):
+            [state] = json.loads(await self.get("status"))["collectors"]
+            if state["stored"]["spans"] >= self.sent:
+                break
+            await asyncio.sleep(0.5)
         if state["stored"]["spans"] < self.sent or state["losses"]:
             raise LoadError(f"{self.sent} spans were acknowledged, but the collector says {state}")
 

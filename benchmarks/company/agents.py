@@ -1,7 +1,9 @@
 """The company's OpenTelemetry agents, each of which sends for itself.
 
 Every 5 s, a program begins a trace of four spans and writes a log line, and its agent sends one
-request of spans and one of logs. Every minute it sends the metrics of a JVM with 20 routes.
+request of spans and one of logs. Every minute it sends the metrics of a JVM with 20 routes. A
+program of a busy service does the same 100 times a second, so it sends full batches of spans, and
+its lines every second.
 """
 
 import asyncio
@@ -18,7 +20,7 @@ from opentelemetry.proto.metrics.v1.metrics_pb2 import ScopeMetrics
 from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
-from benchmarks.company.plan import INSTANCES_PER_SERVICE, Company, CompanyProgram
+from benchmarks.company.plan import BUSY_RATE, INSTANCES_PER_SERVICE, Company, CompanyProgram
 from benchmarks.contender import HOST
 from ssgovern.transport import http2
 from ssgovern.transport.hpack import HeaderDecoder
@@ -27,8 +29,11 @@ from ssgovern.wire.handmade import varint
 PERIOD_S, METRICS_PERIOD_S = 5, 60
 SIGNALS = ("traces", "logs", "metrics")
 _OUTCOMES = ("accepted", "counted", "refused")
-_ONLY_COUNTED = re.compile(rb"dropped: \d+ counted-only \(")
+_ONLY_COUNTED = re.compile(rb"dropped: \d+ (counted-only \(|overload$)")
+"""Finds the answers to requests whose calls and samples were kept."""
 _ROUTES = 20
+_BUSY_PERIODS_S = {"traces": 2.56, "logs": 1.0}
+"""A busy program's own two spans of each trace fill a batch of 512 in the first of these times."""
 _TICK_S = 0.002
 _SERVICES = {"traces": "trace.v1.Trace", "logs": "logs.v1.Logs", "metrics": "metrics.v1.Metrics"}
 _SPAN = struct.Struct("<2s16s2s8scQcQ")
@@ -118,6 +123,7 @@ class Agents:
         self._start_s, self._rng = start_s, random.Random()
         self._resources = [field(1, self._resource(each)) for each in self.programs]
         self._spans = [bytearray() for _ in self.programs]
+        self._busy = [each.number for each in self.programs if each.service.is_busy]
         self._served = [0] * len(self.programs)
         self.calls = 0
         """The calls that programs served, in the requests built so far: their server spans."""
@@ -138,13 +144,14 @@ class Agents:
     def body(self, signal: str, number: int, now_s: float) -> bytes:
         """Return a program's next request."""
         now = struct.pack("<Q", int(now_s * 1e9))
+        is_busy = self.programs[number].service.is_busy
+        count = round(BUSY_RATE * _BUSY_PERIODS_S.get(signal, 0)) if is_busy else 1
         if signal == "traces":
-            self.add_trace(self.programs[number], now_s)
+            for _ in range(count):
+                self.add_trace(self.programs[number], now_s)
             content = self.take_spans(number)
         elif signal == "logs":
-            line = field(1, b"handled order_id=%d for a customer" % self._rng.getrandbits(23))
-            ids = field(9, self._rng.randbytes(16))
-            content = field(2, b"\x09%b\x10\x09%b%b" % (now, field(5, line), ids))
+            content = b"".join(self._line(now) for _ in range(count))
         else:
             fault = self.faults.get(self.programs[number].service.number, "")
             age_s, share = now_s - self._start_s, 0.95 if fault == "busy" else 0.1
@@ -157,6 +164,11 @@ class Agents:
                 content = content.replace(struct.pack(form, mark), struct.pack(form, value))
             content = content.replace(struct.pack("<Q", _TIME), now)
         return self.request(number, content)
+
+    def _line(self, now: bytes) -> bytes:
+        line = field(1, b"handled order_id=%d for a customer" % self._rng.getrandbits(23))
+        ids = field(9, self._rng.randbytes(16))
+        return field(2, b"\x09%b\x10\x09%b%b" % (now, field(5, line), ids))
 
     def request(self, number: int, content: bytes) -> bytes:
         """Return a program's request with the content of one scope."""
@@ -193,8 +205,13 @@ class Agents:
     def due(self, turn: int) -> Iterator[tuple[str, int]]:
         """Yield the signals and programs of a turn. Each period has a turn for each program."""
         count = len(self.programs)
-        yield "traces", turn % count
-        yield "logs", (turn + count // 3) % count
+        for signal, number in ("traces", turn % count), ("logs", (turn + count // 3) % count):
+            if not self.programs[number].service.is_busy:
+                yield signal, number
+        for signal, period_s in _BUSY_PERIODS_S.items() if self._busy else ():
+            per_turn = len(self._busy) * PERIOD_S / period_s / count
+            for index in range(int(turn * per_turn), int((turn + 1) * per_turn)):
+                yield signal, self._busy[index % len(self._busy)]
         if (turn // count + turn % count) % (METRICS_PERIOD_S // PERIOD_S) == 0:
             yield "metrics", (turn + 2 * count // 3) % count
 

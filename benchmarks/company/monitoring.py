@@ -202,7 +202,8 @@ class MonitoredCompany:
             stop.set()
         sent, accepted = load.counts["sent"], load.counts["accepted"]
         print(
-            f"  {sent - accepted:,} of {sent:,} requests were not accepted whole;"
+            f"  {sent - accepted:,} of {sent:,} requests were not accepted whole,"
+            f" and {load.counts['refused']:,} of them were refused;"
             f" the load itself was up to {load.behind_s:.1f} s late"
         )
 
@@ -309,6 +310,8 @@ async def _with_faults(run: MonitoredCompany, asked: argparse.Namespace, *, is_g
 
 async def _miscounted(run: MonitoredCompany, load: AgentLoad, calls_before: int) -> int:
     """Print whether the collector has counted every call of a finished load; return the gap."""
+    # The last requests may still be in the collector's journal.
+    await asyncio.sleep(5)
     sent, counted = load.counts["calls"], await run.counted_calls() - calls_before
     verdict = "every call was counted" if counted == sent else "THE COUNTS ARE WRONG"
     print(f"  {verdict}: {counted:,} of {sent:,}")

@@ -13,6 +13,8 @@ COMMON_ITEM = "common.yaml"
 """Every program follows this item of its namespace."""
 RECEIVER = "ops"
 _NAMESPACE_OF = ("default",) * 7 + ("staging",) * 2 + ("dev",)
+BUSY_RATE = 100
+"""The requests that an instance of a busy service serves in a second."""
 _CALLEES = 10
 _ITEM_SUFFIXES = ("", "-db", "-mq", "-flags", "-log")
 _RULES: tuple[tuple[str, dict[str, object]], ...] = (
@@ -36,6 +38,11 @@ class CompanyService(NamedTuple):
     @property
     def namespace(self) -> str:
         return _NAMESPACE_OF[self.number % 10]
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it is one of the two in a thousand that serve `BUSY_RATE` in each instance."""
+        return self.number % 500 == 150
 
     @property
     def items(self) -> list[str]:

@@ -87,6 +87,22 @@
       </dependencies>
     </profile>
     <profile>
+      <id>busy</id>
+      <properties>
+        <sources>busy</sources>
+      </properties>
+      <dependencies>
+        <dependency>
+          <groupId>org.springframework.boot</groupId>
+          <artifactId>spring-boot-starter-jdbc</artifactId>
+        </dependency>
+        <dependency>
+          <groupId>com.h2database</groupId>
+          <artifactId>h2</artifactId>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
       <id>jmh</id>
       <properties>
         <sources>jmh</sources>
