@@ -7,18 +7,15 @@ import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
 from ssgovern.cli.output import visible
+from ssgovern.cli.target import Target
 from ssgovern.sdk.client.connecting.introduction import name_for
 from ssgovern.sdk.client.registry import OnConnection, Registry, connect
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.version import __version__
-
-if TYPE_CHECKING:
-    from ssgovern.cli.options import Target
 
 
 def connected(

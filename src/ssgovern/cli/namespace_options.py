@@ -9,20 +9,20 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING
 
 import click
 
 from ssgovern.cli.connection import connected
 from ssgovern.cli.output import visible
+from ssgovern.cli.target import Target
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.model.namespaces import NamespaceNames, may_be_mistaken
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.namespaces import holds_anything, namespace_names
 
-if TYPE_CHECKING:
-    from ssgovern.cli.options import Target
+_WAIT_S_MAX = 2.5
+"""A program under `run` must start soon even while the nodes are away."""
 
 
 async def in_chosen_namespace(
@@ -37,7 +37,8 @@ async def in_chosen_namespace(
         return target
     else:
         try:
-            async with connected(target) as registry, asyncio.timeout(target.hint_timeout_s):
+            wait_s = min(target.hint_timeout_s, _WAIT_S_MAX)
+            async with connected(target) as registry, asyncio.timeout(wait_s):
                 names = await namespace_names(registry)
                 meant = names.ids_named(target.namespace) if target.namespace not in names else []
                 is_mistaken = bool(meant) and not await holds_anything(registry, target.namespace)

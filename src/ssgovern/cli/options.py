@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable, Coroutine
-from dataclasses import dataclass, field
 from typing import Concatenate, ParamSpec, TypeVar
 
 import click
@@ -15,8 +14,8 @@ from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.namespace_options import in_chosen_namespace
 from ssgovern.cli.output import print_json
 from ssgovern.cli.saved_logins import saved_token, token_variable
+from ssgovern.cli.target import Target as Target
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
-from ssgovern.model.names import place_options
 from ssgovern.sdk.client.connecting.credentials import ignored_file_warning, read_token
 from ssgovern.sdk.client.connecting.tls import Tls, TlsOption
 
@@ -24,35 +23,6 @@ DEFAULT_SERVER = "127.0.0.1:7420"
 
 P = ParamSpec("P")
 T = TypeVar("T")
-
-
-@dataclass(frozen=True, slots=True)
-class Target:
-    """The shared client options: server, credentials, namespace, group and output format."""
-
-    server: str
-    namespace: str
-    group: str | None
-    timeout_s: float
-    json: bool
-    debug: bool
-    tls: TlsOption = False
-    token: str | None = field(default=None, repr=False)
-
-    @property
-    def group_name(self) -> str:
-        """The group, or the default group if none was given."""
-        return self.group or DEFAULT_GROUP
-
-    @property
-    def hint_timeout_s(self) -> float:
-        """The time for a look-up that only gives a hint, and must not delay a command for long."""
-        return self.timeout_s / 4
-
-    @property
-    def place(self) -> str:
-        """The options that a suggested command needs for this namespace and group."""
-        return place_options(self.namespace, self.group_name)
 
 
 def tls_options(function: Callable[P, T]) -> Callable[P, T]:
