@@ -102,3 +102,14 @@ def test_a_missing_key_is_found_and_promoted(
     expect(page.locator("#config-content pre")).to_have_text("url: prod # own\nwait: 2s\n")
     page.goto("/audit?lang=en")
     expect(page.locator("main")).to_contain_text("Show the secret 线上 <b>/default/db.yaml")
+
+
+def test_a_trial_for_an_address_reaches_all_of_it(page: Page) -> None:
+    """Nacos's beta has only addresses, so the share must not stay at its default unnoticed."""
+    page.goto(f"/config/edit?ns={PROD}&item=app.yaml")
+    page.locator("#editor details summary").click()
+    page.locator("#item-description").fill("changed")
+    page.locator("#check").click()
+    page.locator("[value=some]").check()
+    page.locator("[name=names]").fill("10.0.0.7")
+    expect(page.locator("[name=percent]")).to_have_value("100")

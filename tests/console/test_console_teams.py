@@ -116,6 +116,10 @@ def test_a_colleague_works_in_one_namespace(
         for link in [each.get_attribute("href") for each in page.locator("nav a").all()[1:]]:
             answer = page.goto(str(link))
             assert (answer and answer.status) == 200, link
+            if link in ("/namespaces", "/uses"):
+                # These pages cover all of a user's namespaces.
+                assert "ns=others" not in page.content(), link
+                continue
             expect(page.locator("#namespace")).to_have_value(namespace)
             assert "others" not in page.locator("#namespace").inner_text(), link
 

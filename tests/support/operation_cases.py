@@ -16,6 +16,7 @@ from typing import NamedTuple
 import ssgovern
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.transactions.operating import TransactionOperator
+from ssgovern.sdk.client.capability import in_namespace
 from ssgovern.sdk.client.operating.access import AccessAdministration as Access
 from ssgovern.wire.pb import model_pb2, rollouts_pb2, telemetry_pb2
 from support.foreign import ADMIN
@@ -141,6 +142,7 @@ _OF_INSTANCES = [
 
 _ITEM, _EDITOR = "/namespaces/default/config/default/NAME", "/config/default/default/NAME"
 _CONFIGS = "/nacos/v1/cs/configs?dataId=NAME&group=DEFAULT_GROUP"
+_NAMESPACE = "/nacos/v1/console/namespaces?customNamespaceId=default-NAME"
 _NAMED = {"dataId": "NAME", "group": "DEFAULT_GROUP"}
 _TICKED, _ZNODE = "default/default/NAME", "/dubbo/config/dubbo/NAME"
 _SWITCH = "{kind: switch, service: NAME, rules: [{name: a, on: false}]}"
@@ -154,6 +156,16 @@ async def _item(scene: Scene, *, secret: bool = False) -> None:
     with zipfile.ZipFile(packed := io.BytesIO(), "w") as archive:
         archive.writestr(f"default/{scene.name}.txt", "3")
     scene.facts["ARCHIVE"] = base64.b64encode(packed.getvalue()).decode()
+
+
+async def _two_environments(scene: Scene) -> None:
+    for namespace, content in (("default", "a: 1"), ("default-test", "b: 1")):
+        items = in_namespace(scene.admin, namespace).configuration
+        await items.publish(f"{scene.name}.yaml", content)
+
+
+async def _name_namespace(scene: Scene) -> None:
+    await scene.sdk.configuration.publish(scene.name, '{"name": "a"}', group="nacos-namespaces")
 
 
 async def _secret_yaml(scene: Scene) -> None:
@@ -327,7 +339,39 @@ _OF_ITEMS = [
         "nacos.set_namespace",
         "config-publish",
         None,
-        [nacos("POST /nacos/v1/console/namespaces?customNamespaceId=default-NAME&namespaceName=a")],
+        [nacos(f"POST {_NAMESPACE}&namespaceName=default-NAME")],
+    ),
+    Case(
+        "nacos.set_namespace",
+        "config-publish admin",
+        None,
+        [nacos(f"POST {_NAMESPACE}&namespaceName=a")],
+    ),
+    Case(
+        "config.publish",
+        "config-publish admin",
+        None,
+        [
+            sdk("config.publish", _name_namespace),
+            api("PUT /namespaces/default/config/nacos-namespaces/NAME", content='{"name": "a"}'),
+            console("/config/namespace", id="NAME", name="a"),
+        ],
+    ),
+    Case(
+        "config.publish",
+        "config-publish config-read",
+        _two_environments,
+        [
+            previewed(
+                "/config/keys",
+                ns="default-test",
+                to="default",
+                group="default",
+                key="b",
+                item="NAME.yaml",
+                to_item="NAME.yaml",
+            )
+        ],
     ),
 ]
 

@@ -58,9 +58,9 @@ class NamespaceNames:
         return self._ids.get(name, []) if name else []
 
     def label(self, id_: str) -> str:
-        """Return the name, or else the id. A name that could mislead gets the start of the id."""
+        """Return the name, or else the id. One that could mean another namespace is qualified."""
         if not (name := self.of(id_).name):
-            return id_
+            return f"{id_} (ID)" if self.ids_named(id_) else id_
         is_unique = len(self._ids[name]) == 1 and name not in self and name != DEFAULT_NAMESPACE
         return name if is_unique else f"{name} ({id_[:_SHORT_ID_CHARS]})"
 

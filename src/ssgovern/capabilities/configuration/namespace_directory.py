@@ -109,6 +109,9 @@ class NamespaceDirectory:
         if len(name) > NAMESPACE_NAME_CHARS_MAX or not name.isprintable():
             problem = f"a name has at most {NAMESPACE_NAME_CHARS_MAX} printable characters"
             raise InvalidArgumentError(problem, field="name")
+        if len(wanted.description) > NAMESPACE_DESCRIPTION_CHARS_MAX:
+            problem = f"a description has at most {NAMESPACE_DESCRIPTION_CHARS_MAX} characters"
+            raise InvalidArgumentError(problem, field="description")
         if id_ not in names and (named := names.ids_named(id_)):
             raise InvalidArgumentError(InputProblem.ID_IS_NAME(id_, named[0]), field="id")
         if name in ("", names.of(id_).name):

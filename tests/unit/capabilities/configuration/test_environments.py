@@ -31,11 +31,17 @@ def compared(source: ItemContent, target: ItemContent) -> ItemDifference:
     "other",
     [
         item("pool.max_size=5\npool.hosts=a,b\ncodes.404=x\non-line=true", "properties"),
-        item("pool.MAX-SIZE:5\npool.hosts[0]=a\npool.hosts[1]=b\ncodes[404]=x\nonLine true", "properties"),
-        item('{"pool": {"maxSize": "5", "hosts": ["a", "b"]}, "codes.404": "x", "online": true}', "json"),
+        item(
+            "pool.MAX-SIZE:5\npool.hosts[0]=a\npool.hosts[1]=b\ncodes[404]=x\nonLine true",
+            "properties",
+        ),
+        item(
+            '{"pool": {"maxSize": "5", "hosts": ["a", "b"]}, "codes.404": "x", "online": true}',
+            "json",
+        ),
         item("\ufeff# note\r\nonLine: yes\r\npool.hosts: a,b\r\npool.maxSize: 5\r\ncodes.404: x"),
     ],
-)  # fmt: skip
+)
 def test_spellings_and_syntaxes_that_spring_binds_alike_are_equal(other: ItemContent) -> None:
     source = item("pool:\n  max-size: 5\n  hosts: [a, b]\ncodes:\n  404: x\non-line: true\n")
     assert compared(source, other).status == "same"
@@ -67,31 +73,84 @@ def test_other_text_is_compared_by_line() -> None:
     assert compared(item("[1]", "json"), item("[2]", "json")).lines
     invalid = compared(item("a: [1"), item("a: 1"))
     assert (invalid.rank, bool(invalid.lines)) == (1, True)
+    assert (
+        "the source is not valid yaml (line 2)"
+        in compared(item("a: 1\n b: 2"), item("a: 1")).problem
+    )
 
 
 @pytest.mark.parametrize(
     ("syntax", "source", "target", "keys", "expected"),
     [
-        ("yaml", "a:\n  maxSize: '010'", "# 头\na:\n    max-size: 1  # why\n\nb: ~\n", "a.max_size",
-         "# 头\na:\n    max-size: '010'  # why\n\nb: ~\n"),
-        ("yaml", "a:\n  c:\n    d: 1\n    e: 2", "a:\n    b: 1 # one\n\n# next\nz: 1", "a.c.d a.c.e",
-         "a:\n    b: 1 # one\n    c:\n      d: 1\n      e: 2\n\n# next\nz: 1"),
-        ("yaml", "a.b.c: 1", "\ufeffa:\r\n  x: 1\r\n", "a.b.c", "\ufeffa:\r\n  x: 1\r\n  b.c: 1\r\n"),
-        ("yaml", "a:\n  l:\n  - x\n  - y: 1\n    z: 2\n# c\n", "a:\n    l: [q]\n    m: 1\n", "a.l",
-         "a:\n    l:\n    - x\n    - y: 1\n      z: 2\n    m: 1\n"),
-        ("yaml", "k: |\n  one\n  two\nb: 1", "a: |\n  text\n\n", "k", "a: |\n  text\nk: |\n  one\n  two\n\n"),
+        (
+            "yaml",
+            "a:\n  maxSize: '010'",
+            "# 头\na:\n    max-size: 1  # why\n\nb: ~\n",
+            "a.max_size",
+            "# 头\na:\n    max-size: '010'  # why\n\nb: ~\n",
+        ),
+        (
+            "yaml",
+            "a:\n  c:\n    d: 1\n    e: 2",
+            "a:\n    b: 1 # one\n\n# next\nz: 1",
+            "a.c.d a.c.e",
+            "a:\n    b: 1 # one\n    c:\n      d: 1\n      e: 2\n\n# next\nz: 1",
+        ),
+        (
+            "yaml",
+            "a.b.c: 1",
+            "\ufeffa:\r\n  x: 1\r\n",
+            "a.b.c",
+            "\ufeffa:\r\n  x: 1\r\n  b.c: 1\r\n",
+        ),
+        (
+            "yaml",
+            "a:\n  l:\n  - x\n  - y: 1\n    z: 2\n# c\n",
+            "a:\n    l: [q]\n    m: 1\n",
+            "a.l",
+            "a:\n    l:\n    - x\n    - y: 1\n      z: 2\n    m: 1\n",
+        ),
+        (
+            "yaml",
+            "k: |\n  one\n  two\nb: 1",
+            "a: |\n  text\n\n",
+            "k",
+            "a: |\n  text\nk: |\n  one\n  two\n\n",
+        ),
         ("yaml", "a: {c: 2}", "a: {b: 1}", "a.c", "a: {b: 1, c: 2}"),
         ("yaml", "a: 1", "# empty\n", "a", "# empty\na: 1\n"),
-        ("yaml", "m:\n  b: 2", "x: &x\n  a: 1\nm:\n  <<: *x\n", "m.b", "x: &x\n  a: 1\nm:\n  <<: *x\n  b: 2\n"),
-        ("yaml", "spring.profiles: eu\na: 2", "a: 0\n---\nspring.profiles: eu\n---\nb: 1\n", "a@eu",
-         "a: 0\n---\nspring.profiles: eu\na: 2\n---\nb: 1\n"),
-        ("json", '{"a": {"c": [1]}, "d": {"e": null}}', '{\n\t"a": {\n\t\t"b": 1.10\n\t}\n}\n', "a.c d.e",
-         '{\n\t"a": {\n\t\t"b": 1.10,\n\t\t"c": [1]\n\t},\n\t"d": {"e": null}\n}\n'),
-        ("properties", "maxSize=2,\\\n  3\nnew : \\u4e2d", "# c \\\r\nmax-size = 1\r\nz=1", "maxSize new",
-         "# c \\\r\nmax-size = 2,\\\r\n  3\r\nz=1\r\nnew : \\u4e2d\r\n"),
+        (
+            "yaml",
+            "m:\n  b: 2",
+            "x: &x\n  a: 1\nm:\n  <<: *x\n",
+            "m.b",
+            "x: &x\n  a: 1\nm:\n  <<: *x\n  b: 2\n",
+        ),
+        (
+            "yaml",
+            "spring.profiles: eu\na: 2",
+            "a: 0\n---\nspring.profiles: eu\n---\nb: 1\n",
+            "a@eu",
+            "a: 0\n---\nspring.profiles: eu\na: 2\n---\nb: 1\n",
+        ),
+        (
+            "json",
+            '{"a": {"c": [1]}, "d": {"e": null}}',
+            '{\n\t"a": {\n\t\t"b": 1.10\n\t}\n}\n',
+            "a.c d.e",
+            '{\n\t"a": {\n\t\t"b": 1.10,\n\t\t"c": [1]\n\t},\n\t"d": {"e": null}\n}\n',
+        ),
+        (
+            "properties",
+            "maxSize=2,\\\n  3\nnew : \\u4e2d",
+            "# c \\\r\nmax-size = 1\r\nz=1",
+            "maxSize new",
+            "# c \\\r\nmax-size = 2,\\\r\n  3\r\nz=1\r\nnew : \\u4e2d\r\n",
+        ),
+        ("json", '{"b":2}', r'{"a":"\ud83d\ude00"}', "b", r'{"a":"\ud83d\ude00", "b":2}'),
         ("properties", "l[0]=x", "l[0]=a\n# keep\nl[1]=b\nz=1\n", "l", "l[0]=x\n# keep\nz=1\n"),
     ],
-)  # fmt: skip
+)
 def test_only_the_chosen_keys_change(
     syntax: str, source: str, target: str, keys: str, expected: str
 ) -> None:

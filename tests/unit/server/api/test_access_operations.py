@@ -219,6 +219,7 @@ _NATIVE_READS = """
     config.check config.review config.proposals config.list config.find config.count config.groups
     config.read_release clients.list rollouts.newest rollouts.history rollouts.recent
     clients.uses clients.names
+    config.namespaces config.namespace_names
     telemetry.alarm_documents telemetry.alarm_notices telemetry.alarm_changes telemetry.alarms
     telemetry.alarm_history telemetry.changes telemetry.item_changes telemetry.item_clients
     telemetry.collectors telemetry.clients telemetry.query telemetry.admit telemetry.sender_rights

@@ -66,8 +66,12 @@ def test_a_right_counts_only_in_the_namespaces_that_it_names() -> None:
     ("action", "service", "expected"),
     [
         ("config-read", "*", "config rules gateway"),
-        ("read", "orders", "overview services rules rollouts telemetry events"),
-        ("read", "*", "overview services rules gateway rollouts telemetry events sites"),
+        ("read", "orders", "overview services uses rules rollouts telemetry events namespaces"),
+        (
+            "read",
+            "*",
+            "overview services uses rules gateway rollouts telemetry events namespaces sites",
+        ),
     ],
 )
 def test_the_menu_shows_what_a_user_may_open(action: str, service: str, expected: str) -> None:

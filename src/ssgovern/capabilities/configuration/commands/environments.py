@@ -229,7 +229,9 @@ async def promote_keys(
                 return EXIT_OK
         origin, _ = await _labels(registry, target, other)
         place = f"{target.group_name}/{name}" if target.namespace == other.namespace else origin
-        comment = comment or promotion_comment(place, changed, is_secret=present.secret)
+        comment = comment or promotion_comment(
+            f"promoted from {place}", changed, is_secret=present.secret
+        )
         made = await items.publish(
             to_item, content, group=group, comment=comment, if_version=present.version
         )

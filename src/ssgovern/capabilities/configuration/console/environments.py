@@ -5,9 +5,9 @@ Invariants: no value of a secret item reaches the page; exactly the reviewed cha
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from functools import partial
+from hashlib import sha256
 from typing import NamedTuple
 
 from starlette.responses import Response
@@ -156,9 +156,11 @@ async def _promotion(site: Site, call: ConsoleCall, form: Mapping[str, list[str]
     other = ItemContent(key.service, present.type, present.content, present.secret)
     content, changed = await site.worker_queue.do(_ASKER, promoted, own, other, keys)
     place = namespace_label(origin.namespace) if origin.namespace != key.namespace else own.name
-    comment = promotion_comment(place, changed, is_secret=present.secret)
+    comment = promotion_comment(
+        call.renderer.say("compare_comment", place=place), changed, is_secret=present.secret
+    )
     wanted = new_version(key.service, content, comment=comment)
-    seen = json.dumps([source.version, present.version, changed])
+    seen = sha256(repr((origin, source.version, present.version, changed)).encode()).hexdigest()
     return _Promotion(key, present, wanted, changed, seen)
 
 

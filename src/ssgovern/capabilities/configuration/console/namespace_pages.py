@@ -9,7 +9,8 @@ from starlette.responses import Response
 from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.items_for import ItemsFor
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.capabilities.configuration.namespace_directory import NamespaceDirectory
+from ssgovern.errors import InvalidArgumentError, ShuttingDownError, UnavailableError
 from ssgovern.model.namespaces import NamedNamespace, NamespaceNames
 from ssgovern.sdk.configuration.namespaces import store_namespace
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of, is_granted
@@ -26,11 +27,13 @@ def add(site: Site) -> None:
 
 
 async def _names(site: Site) -> NamespaceNames:
-    backend = site.backend
-    if backend.not_ready():
+    try:
+        directory: NamespaceDirectory = site.backend.services[CONFIG].namespaces
+        cluster = site.backend.cluster_client
+    except (UnavailableError, ShuttingDownError):
+        # The node is starting or stopping, which the page itself reports.
         return NamespaceNames()
-    names: NamespaceNames = await backend.services[CONFIG].namespaces.recent(backend.cluster_client)
-    return names
+    return await directory.recent(cluster)
 
 
 async def _listing(site: Site, call: ConsoleCall) -> View:

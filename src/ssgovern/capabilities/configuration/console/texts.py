@@ -100,6 +100,7 @@ TEXTS = {
         "The items or the ticks have changed since the preview. Preview the keys again",
         "预览之后配置项或勾选发生了变化，请重新预览",
     ),
+    "compare_comment": Text("promoted from {place}", "同步自 {place}"),
     "done_config_keys": Text("Promote keys", "同步配置键"),
     "config_meant": Text(" Did you mean {ns}?", "你是指 {ns} 吗？"),
     "config_nacos_public": Text(
@@ -265,8 +266,7 @@ TEXTS = {
         "要把语法有误的配置项作为文本导入，请用 ss-govern config import 并加上：",
     ),
     "zip_namespace": Text(
-        "Namespace: default for Nacos's public, otherwise Nacos's namespace ID",
-        "命名空间：Nacos 的 public 对应 default，其他填 Nacos 的命名空间 ID",
+        "Namespace (default is Nacos's public)", "命名空间（default 即 Nacos 的 public）"
     ),
     "zip_keep_groups": Text(
         "Keep the name DEFAULT_GROUP; Nacos clients will not find these items",
@@ -378,16 +378,16 @@ TEXTS = {
     "publish_some": Text("some first, on trial", "先在部分程序中灰度"),
     "to_all": Text("all programs", "全部程序"),
     "to_share": Text("{n} % of the programs", "{n}% 的程序"),
-    "to_zones": Text(" in zone {names}", "，可用区 {names}"),
-    "to_names": Text(" named {names}", "，名称 {names}"),
-    "to_labels": Text(" with {names}", "，标签 {names}"),
+    "to_zones": Text(" in zone {names}", "（仅限可用区 {names}）"),
+    "to_names": Text(" named {names}", "（仅限 {names}）"),
+    "to_labels": Text(" with {names}", "（仅限标签 {names}）"),
     "zones": Text("Zones", "可用区"),
     "zones_hint": Text("any, or: east, west", "不限，或：east, west"),
-    "names": Text("Hosts or clients", "主机或客户端"),
-    "names_hint": Text("any, or: web-1, web-2", "不限，或：web-1, web-2"),
+    "names": Text("Hosts or clients", "IP、主机或客户端"),
+    "names_hint": Text("any, or: web-1, 10.0.0.7", "不限，或：web-1, 10.0.0.7"),
     "version_n": Text("Version {n}", "版本 {n}"),
     "version_deleted": Text("deleted with version {n}", "已在版本 {n} 删除"),
-    "version_restores": Text("version {n} again", "回滚到版本 {n}"),
+    "version_restores": Text("version {n} again", "内容同版本 {n}"),
     "difference_of": Text("From version {old} to version {new}", "从版本 {old} 到版本 {new}"),
     "difference_binary": Text(
         "The contents differ. Binary content cannot be compared line by line.",

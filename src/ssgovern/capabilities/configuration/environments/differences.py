@@ -74,14 +74,16 @@ def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDif
     if source.content == target.content:
         return result._replace(status="same")
     sides = []
-    for each in (source, target):
+    for each, invalid in ((source, KeyProblem.INVALID_SOURCE), (target, KeyProblem.INVALID_TARGET)):
         syntax = syntax_of(each.name, each.type)
         try:
             sides.append(keys_of(syntax, each.content) if syntax else None)
-        except InvalidArgumentError:
+        except InvalidArgumentError as error:
             # The parser's own message may quote a secret.
             sides.append(None)
-            result = result._replace(problem=KeyProblem.INVALID(syntax=syntax))
+            result = result._replace(
+                problem=invalid(syntax=syntax, line=error.fields.get("line", 1))
+            )
     ours, theirs = sides
     if ours is None or theirs is None:
         old, new = (each.content.replace(b"\r\n", b"\n") for each in (target, source))
@@ -91,7 +93,7 @@ def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDif
 
     def row(own: KeyValue | None, other: KeyValue | None) -> KeyDifference:
         values = (each and (HIDDEN if is_secret else _shown(each)) for each in (own, other))
-        return KeyDifference(next(filter(None, (own, other))).label, *values)
+        return KeyDifference(_encodable(next(filter(None, (own, other))).label), *values)
 
     missing = [row(each, None) for id_, each in ours.items() if id_ not in theirs]
     extra = [row(None, each) for id_, each in theirs.items() if id_ not in ours]
@@ -109,4 +111,9 @@ def _shown(key: KeyValue) -> str:
         is_hidden = value and any(_CREDENTIAL.search(each.lower()) for each in (flat, owner))
         inner = flat.removeprefix(owner)
         lines.append((f"{inner}: " if inner else "") + (HIDDEN if is_hidden else value))
-    return "\n".join(lines)
+    return _encodable("\n".join(lines))
+
+
+def _encodable(text: str) -> str:
+    """Escape the halves of surrogate pairs, which JSON and properties can spell alone."""
+    return text.encode(errors="backslashreplace").decode()

@@ -9,9 +9,13 @@ class KeyProblem(Catalog):
     """A message of the command, which the console translates. None quotes a value."""
 
     DENIED = Text("you lack the right {} on one side", "你在其中一侧没有 {} 权限")
-    INVALID = Text(
-        "one side is not valid {syntax}, so its keys are unknown",
-        "其中一侧不是有效的 {syntax}，因此无法得知它有哪些键",
+    INVALID_SOURCE = Text(
+        "the source is not valid {syntax} (line {line}), so its keys are unknown",
+        "来源不是有效的 {syntax}（第 {line} 行），因此无法得知它有哪些键",
+    )
+    INVALID_TARGET = Text(
+        "the destination is not valid {syntax} (line {line}), so its keys are unknown",
+        "目标不是有效的 {syntax}（第 {line} 行），因此无法得知它有哪些键",
     )
     NOTHING = Text("there is no such item on either side", "两侧都没有这样的配置项")
     SAME_PLACE = Text("both sides are the same: choose another one", "两侧相同，请选择另一个位置")

@@ -25,6 +25,7 @@ from ssgovern.sdk.configuration.properties import properties_documents
 from ssgovern.sdk.configuration.syntax import check_syntax
 
 KEYS_MAX = 200
+_COMMENT_CHARS_MAX = 200
 _BOM = "\ufeff"
 _PROPERTY = re.compile(
     r"^(?![ \t\f]*(?:[#!\r\n]|\Z))(?P<key>[ \t\f]*(?:[^\\=:\s]|\\.)*[ \t\f]*[=:]?[ \t\f]*)"
@@ -46,7 +47,8 @@ def promoted(
     syntax = syntax_of(source.name, source.type)
     if not syntax or syntax != syntax_of(target.name, target.type):
         raise InvalidArgumentError(KeyProblem.OTHER_SYNTAX(), field="key")
-    ours, theirs = _keys(syntax, source.content), _keys(syntax, target.content)
+    ours = _keys(syntax, source.content, KeyProblem.INVALID_SOURCE)
+    theirs = _keys(syntax, target.content, KeyProblem.INVALID_TARGET)
     chosen = {
         *(_id_of(each, ours) for each in labels),
         *(ours.keys() - theirs if with_missing else ()),
@@ -71,18 +73,19 @@ def promoted(
     return (bom + text).encode(), changed
 
 
-def promotion_comment(place: str, keys: Sequence[str], *, is_secret: bool) -> str:
+def promotion_comment(origin: str, keys: Sequence[str], *, is_secret: bool) -> str:
     """Return the comment for the history, which those who may not read a secret also see."""
-    named = "keys" if is_secret else ", ".join(keys)
-    return f"promoted from {place[:100]}: {named[:150]}{'…' if named[150:] else ''}"
+    comment = origin if is_secret else f"{origin}: {', '.join(keys)}"
+    return comment[:_COMMENT_CHARS_MAX] + ("…" if comment[_COMMENT_CHARS_MAX:] else "")
 
 
-def _keys(syntax: str, content: bytes) -> Keys:
+def _keys(syntax: str, content: bytes, invalid: KeyProblem) -> Keys:
     try:
         keys = keys_of(syntax, content)
-    except InvalidArgumentError:
+    except InvalidArgumentError as error:
         # The parser's own message may quote a secret.
-        raise InvalidArgumentError(KeyProblem.INVALID(syntax=syntax), field="key") from None
+        problem = invalid(syntax=syntax, line=error.fields.get("line", 1))
+        raise InvalidArgumentError(problem, field="key") from None
     if keys is None:
         raise InvalidArgumentError(KeyProblem.OTHER_SYNTAX(), field="key")
     return keys

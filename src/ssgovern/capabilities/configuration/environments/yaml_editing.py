@@ -31,8 +31,10 @@ class _YamlText:
 
     def __init__(self, text: str, syntax: str) -> None:
         self.text = text
-        # JSON is YAML, except that it may be indented with tabs.
-        parsed = text.replace("\t", " ") if syntax == "json" else text
+        parsed = text
+        if syntax == "json":
+            # JSON is YAML, except for tabs and escaped surrogates. The positions stay the same.
+            parsed = re.sub(r"\\u[dD][89a-fA-F]", r"\\u01", text.replace("\t", " "))
         spans = ((e.start_mark.index, e.end_mark.index) for e in yaml.scan(parsed, _LOADER))
         self._tokens = [(start, end) for start, end in spans if start < end]
         roots = (e for e in yaml.compose_all(parsed, _LOADER) if not e.tag.endswith(":null"))

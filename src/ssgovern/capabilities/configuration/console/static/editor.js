@@ -106,6 +106,15 @@
     }
   }
 
+  // People who name the machines of a trial mean all of them, unless they also set a share.
+  document.addEventListener("input", ({ target }) => {
+    const share = target.closest("#to")?.querySelector("[name=percent]");
+    if (!share || share.dataset.isTyped) return;
+    if (target === share) share.dataset.isTyped = "yes";
+    else if (target.name === "names")
+      share.value = target.value.trim() ? "100" : share.defaultValue;
+  });
+
   if (window.ace) {
     ace.config.set("useStrictCSP", true);
     // Ace indents YAML only after a bracket, not after a key that opens a block.

@@ -602,7 +602,8 @@ class Console:
         told, granted = done.message, access_forms.granted_namespaces(wanted)
         for each in await self._site.namespaces.empty(call, granted):
             told = call.renderer.say("namespace_empty", told=told, ns=each)
-        return action_response(told, done.secret, failed=told != done.message)
+        is_doubtful = told != done.message and not wanted.value("new_namespace")
+        return action_response(told, done.secret, failed=is_doubtful)
 
     async def _password_form(self, call: ConsoleCall) -> Response:
         return html(call.renderer.page("password", user=user_of(call)))

@@ -24,7 +24,7 @@ from ssgovern.sdk.client.operating.observed import (
     EventPage,
 )
 from ssgovern.server.api.http.console.authors import shown_author
-from ssgovern.server.api.http.console.namespace_labels import namespace_label
+from ssgovern.server.api.http.console.namespace_labels import namespace_label, with_namespace_labels
 from ssgovern.server.api.http.console.rendering import Renderer, View, add_list, dom_id, service_url
 
 SHOWN, SHOWN_MAX = 100, 500
@@ -310,4 +310,5 @@ def changes_of(renderer: Renderer, changes: Iterable[_Change]) -> str:
 def _value(renderer: Renderer, name: str, value: str) -> str:
     if name in ("enabled", "healthy", "ephemeral") and value in ("yes", "no"):
         return renderer.say(value)
-    return value or "∅"
+    # Only these hold ids. Any other value is a user's own text.
+    return (with_namespace_labels(value) if name in ("grants", "roles") else value) or "∅"
