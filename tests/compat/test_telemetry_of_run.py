@@ -1,4 +1,4 @@
-"""`run --otel` is all that OpenTelemetry's agents need, with client certificates and least rights."""
+"""`run --otel` is all that OpenTelemetry's agents need, also with TLS and least rights."""
 
 from __future__ import annotations
 
