@@ -143,7 +143,11 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
         [victim] = [e for e in collectors if state["http_address"].endswith(f":{e.port}")]
         victim.kill()
         answer = publish(f"kind: alarm\nservice: orders\nrules: [{ERRORS}, {SLOW}]")
-        assert [each["code"] for each in answer["review"]] == ["no-down-alarm", "unknown-receiver"]
+        assert [each["code"] for each in answer["review"]] == [
+            "no-down-alarm",
+            "empty-namespace",
+            "unknown-receiver",
+        ]
         warning = answer["warnings"][1]
         assert "'nobody', which is no receiver" in warning
         assert "the receivers are ops, team." in warning

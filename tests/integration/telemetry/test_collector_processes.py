@@ -110,7 +110,8 @@ def test_processes_share_an_address_and_keep_their_history(
 
     def check_history() -> None:
         topology = node.get("topology")
-        assert (node.edges()["", "web"], topology["missing"]) == (sent, [])
+        absent = [each for each in topology["missing"] if not each["down_ms"]]
+        assert (node.edges()["", "web"], absent) == (sent, [])
         assert len(node.get("traces?limit=1000")["traces"]) == sent
 
     [alone] = node.collectors(1)
@@ -135,7 +136,8 @@ def test_processes_share_an_address_and_keep_their_history(
     assert all(0 < send(each) < 24 for each in kinds)
     second.kill()
     wait_until(lambda: has_ended(second))
-    assert [each["id"] for each in node.get("topology")["missing"]] == [states[1]["id"]]
+    missing = node.get("topology")["missing"]
+    assert [each["id"] for each in missing if not each["down_ms"]] == [states[1]["id"]]
     send(kinds[0] + kinds[1])
     node.collectors(2)
     for senders in kinds:
@@ -283,6 +285,7 @@ def test_counts_are_restored_once_and_only_from_a_sound_file(
     assert not (tmp_path / "later.zip").exists()
     for each in states:
         run("deregister", "-s", node.node.address, "-n", "ssg-system", "ssg-telemetry", each["id"])
-    assert (node.edges(), node.get("topology")["missing"]) == ({("shop", "db"): 2}, [])
+    [since_backup] = node.get("topology")["missing"]
+    assert (node.edges(), len(since_backup["down_ms"])) == ({("shop", "db"): 2}, 1)
     [metric] = node.get("app-metrics?service=shop&name=orders")["metrics"]
     assert metric["lines"][0]["total"]["count"] == pytest.approx(5)
