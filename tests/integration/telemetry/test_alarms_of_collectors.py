@@ -148,7 +148,7 @@ def test_an_alarm_is_sent_once_although_its_evaluator_is_killed(tmp_path: Path) 
             "empty-namespace",
             "unknown-receiver",
         ]
-        warning = answer["warnings"][1]
+        warning = answer["warnings"][-1]
         assert "'nobody', which is no receiver" in warning
         assert "the receivers are ops, team." in warning
         proposal = publish(SWITCHES, "bank")["proposal"]
