@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import signal
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
@@ -77,6 +78,9 @@ def test_a_program_reports_as_its_instance(language: str, stack: ExitStack, tmp_
     command = f"javac -d . '{SENDERS}/Orders.java' && {run}" if language == "java" else run
     program = Program(command, tmp_path, env, tmp_path / "run.log")
     stack.callback(program.kill)
+    # The program has a session of its own, so only `run` can end it.
+    stack.callback(wait_until, lambda: not is_listening(port), program.log.read_text, START_S_MAX)
+    stack.callback(program.send, signal.SIGTERM)
     said = program.log.read_text
     wait_until(partial(is_listening, port), said, START_S_MAX)
     node.http.get(f"http://127.0.0.1:{port}/orders/1")
