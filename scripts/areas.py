@@ -20,7 +20,7 @@ AREAS = {
     "|claims",
     "checks": "checks",
     "configuration": "config|followers|claims",
-    "nacos": f"nacos|tickets|_uses|{_PORTS}",
+    "nacos": f"nacos|tickets|test_(who_)?uses|{_PORTS}",
     "eureka": f"eureka|{_PORTS}",
     "consul": f"consul|{_PORTS}",
     "zookeeper": "zookeeper|stock_",

@@ -23,6 +23,7 @@ from urllib.parse import parse_qsl, urlencode
 from starlette.types import Receive, Scope
 
 from ssgovern import limits
+from ssgovern.bilingual import Text
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -67,13 +68,15 @@ CSRF_HEADER = "x-csrf-token"
 _COOKIE = "ssgovern-session"
 _SECRET_BYTES = 32
 _POLICY = "default-src 'none'; style-src 'self'; base-uri 'none'; frame-ancestors 'none'"
-_TOO_WEAK = (
+_TOO_WEAK = Text(
     "Your password from Nacos is too weak. Enter it again, with a new one of at least"
     f" {limits.ACCESS_PASSWORD_CHARS_MIN} characters that is neither trivial nor only digits."
-    " Applications that log in as you then need the new one too. / 你在 Nacos 的密码太弱。"
+    " Applications that log in as you then need the new one too.",
+    "你在 Nacos 的密码太弱。"
     f"请再输入一次，并设置至少 {limits.ACCESS_PASSWORD_CHARS_MIN} 个字符的新密码，"
-    "不能过于简单或全是数字。使用此账号的应用也必须改用新密码。"
+    "不能过于简单或全是数字。使用此账号的应用也必须改用新密码。",
 )
+_CHANGED = Text("Your password is changed: log in with it.", "密码已修改，请用新密码登录。")
 _OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
 """Matches same-origin paths.
 
@@ -324,11 +327,10 @@ class Gate:
         """Ask for a new password in place of a weak one from Nacos, or store it."""
         if self.set_password is None or is_weak_password(user, new):
             self.note_log_in(user, origin, UnauthenticatedError("the password is too weak"))
-            return self.form(403, _TOO_WEAK, page, renewing=user)
+            return self.form(403, " / ".join(_TOO_WEAK), page, renewing=user)
         await self.set_password(user, new, hashed)
         self.note_sign_on(user, origin, "own_password", [NEW_PASSWORD])
-        done = "Your password is changed: log in with it. / 密码已修改，请用新密码登录。"
-        return self.form(200, done, page)
+        return self.form(200, " / ".join(_CHANGED), page)
 
     def begin_log_in(self, user: str, hashed: str) -> str:
         """Log in a user who has been verified; return the value of `Set-Cookie`."""
