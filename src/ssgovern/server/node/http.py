@@ -48,8 +48,11 @@ from ssgovern.wire.pb import native_pb2
 class HttpPort:
     """A node's HTTP server and its cluster client. Call `stop` once."""
 
-    def __init__(self, front: HttpApp, server: HttpServer, cluster_client: ClusterClient) -> None:
+    def __init__(
+        self, front: HttpApp, console: Console, server: HttpServer, cluster_client: ClusterClient
+    ) -> None:
         self._front = front
+        self._console = console
         self._server = server
         self._cluster_client = cluster_client
 
@@ -57,6 +60,7 @@ class HttpPort:
         """Finish requests in progress, then close everything."""
         self._front.stop()
         await self._server.stop(self._cluster_client.close)
+        await self._console.close()
 
 
 async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPort:
@@ -109,7 +113,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
             f"cannot listen on {config.host}:{config.port} for HTTP: {error.strerror or error}; "
             "name another address with --http-host, --http-port, or --http-port 0 for none"
         ) from error
-    return HttpPort(front, server, cluster_client)
+    return HttpPort(front, console, server, cluster_client)
 
 
 def _ports(config: ServerConfig) -> NodePorts:

@@ -92,10 +92,12 @@ def ask(
     console: Console | None = None,
 ) -> httpx.Response:
     async def asking() -> httpx.Response:
-        front = HttpApp(site, ("site.example",), console or console_of(site))
-        transport = httpx.ASGITransport(app=front)
+        pages = console or console_of(site)
+        transport = httpx.ASGITransport(app=HttpApp(site, ("site.example",), pages))
         async with httpx.AsyncClient(transport=transport, base_url=BASE) as client:
-            return await client.request(method, target, headers=headers)
+            answer = await client.request(method, target, headers=headers)
+        await pages.close()
+        return answer
 
     return asyncio.run(asking())
 

@@ -14,6 +14,7 @@ from support.web import FarNodes, Site, in_loop
 
 from ssgovern import limits
 from ssgovern.errors import ClosedError
+from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.connection_limits import ConnectionTable
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.port.server import Bounds, HttpServer
@@ -499,6 +500,7 @@ def test_stopping_does_not_wait_for_other_nodes() -> None:
 
     async def body(port: Port) -> None:
         cluster_client = port.site.cluster_client = Patient(port.site.rig)
+        console = Console(port.site, int)
         _, writer = await port.connect()
         writer.write(
             b"DELETE /api/v1/namespaces/prod/services/default/orders/instances/a HTTP/1.1\r\n"
@@ -506,7 +508,7 @@ def test_stopping_does_not_wait_for_other_nodes() -> None:
         )
         await until(lambda: bool(cluster_client.asked))
         async with asyncio.timeout(limits.HTTP_STOP_MS / 1000.0 + 1.0):
-            await HttpPort(port.site.front, port.server, cluster_client).stop()  # type: ignore[arg-type]
+            await HttpPort(port.site.front, console, port.server, cluster_client).stop()  # type: ignore[arg-type]
         writer.close()
 
     on_port(body)

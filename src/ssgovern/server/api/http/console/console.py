@@ -178,6 +178,10 @@ class Console:
             if each.pages:
                 as_component(each.pages)()(self._site)
 
+    async def close(self) -> None:
+        """End the work that goes on between requests. Call this after the last request."""
+        await self._queries.close()
+
     def _add_handlers(self, site: Site) -> None:
         site.on("GET", assets.PATH, self._asset)
         site.on("GET", "/favicon.ico", self._icon)

@@ -17,6 +17,7 @@ from typing import NamedTuple, TypeVar, cast
 from ssgovern import limits
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
+from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.client.operating.access import TokenUses, merged_uses
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.sdk.client.operating.audit import AuditPage
@@ -55,6 +56,12 @@ class QueryCache:
         self.cluster_client = cluster_client
         self._results: OrderedDict[tuple[object, ...], _CachedResult] = OrderedDict()
         self._timeout_s: float | None = None
+        self._loading: set[asyncio.Task[None]] = set()
+
+    async def close(self) -> None:
+        """End the queries that went on after their page had stopped waiting."""
+        for task in list(self._loading):
+            await cancelled(task)
 
     def within(self, timeout_s: float) -> QueryCache:
         """Return a view of this cache whose queries time out after `timeout_s`.
@@ -270,6 +277,8 @@ class QueryCache:
                     # The page's live update comes next, and must not start a costly query again.
                     if cached.loading is None or cached.loading.done():
                         cached.loading = loop.create_task(refresh(), name="a page's query")
+                        self._loading.add(cached.loading)
+                        cached.loading.add_done_callback(self._loading.discard)
                     await asyncio.shield(cached.loading)
                 else:
                     await refresh()
