@@ -307,7 +307,7 @@ class FarNodes:
             return answer(answer_json=b'{"changes": []}')
         return await self.call(type_, request, answer, repeatable=True)
 
-    def separate(self, namespace: str, client_name: str) -> FarClient:
+    def separate(self, namespace: str, client_name: str, address: str = "") -> FarClient:
         return FarClient(self, namespace)
 
     async def events_of(self, namespace: str, only: object, timeout_ms: int) -> EventPage:

@@ -39,8 +39,10 @@ async def review(
         for rule in document.rules
         if isinstance(rule, AlarmRule) and rule.on
     ]
-    client = context.registry.capability("telemetry")
-    if alarms and any(each.is_available for each in await find_collectors(client)):
+    if not alarms:
+        return
+    collectors = await find_collectors(context.registry.capability("telemetry"))
+    if any(each.is_available for each in collectors):
         sent = _SentFigures(context)
         for item, service, rule in alarms:
             if lack := await sent.lack("" if service == EVERY_SERVICE else service, rule.when):
