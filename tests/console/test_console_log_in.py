@@ -170,7 +170,8 @@ def test_the_search_box_finds_only_what_a_user_may_see(guarded: Guarded, page: P
     page.goto("/login?next=/events")
     log_in(page, "admin", ADMIN)
     is_at(page, "/events")
-    assert len(found("vault")) == 5
+    # Each name is found as a service, and as an application with what it uses.
+    assert len(found("vault")) == 7
     assert found("tokens") == ["Access"]
     page.get_by_role("button", name="Log out").click()
     is_at(page, "/login")
@@ -178,7 +179,7 @@ def test_the_search_box_finds_only_what_a_user_may_see(guarded: Guarded, page: P
     page.goto("/login")
     log_in(page, "olga", READER)
     is_at(page, "/")
-    assert found("vault") == ["vault-open", "vault-open.call"]
+    assert found("vault") == ["vault-open", "vault-open", "vault-open.call"]
     assert found("patience") == ["vault-open.call"]
     assert found("tokens") == found("logs") == []
 
