@@ -274,8 +274,13 @@ def test_counts_are_restored_once_and_only_from_a_sound_file(
     run("telemetry", "restore", file, "--dir", new)
 
     started(stack, node, new)
-    wait_until(lambda: node.get("topology")["missing"], seconds=120)
-    assert all("same counts" in each["reason"] for each in node.get("topology")["missing"])
+
+    def left_out() -> list[str]:
+        # If the restored collector is the one that counts, it also names the time since its backup.
+        return [each["reason"] for each in node.get("topology")["missing"] if not each["down_ms"]]
+
+    wait_until(left_out, seconds=120)
+    assert all("same counts" in each for each in left_out())
     assert node.edges()["shop", "db"] in (2, 4), "it is that of one of them"
     run(*backup, both := tmp_path / "both.zip")
     run("telemetry", "restore", both, "--dir", tmp_path / "third", fails_with="with --collector")
