@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+import inspect
+from collections.abc import Callable
+from types import ModuleType
+
 import pytest
 from seed_search import SeedSearch
 
 from ssgovern.sim.cluster.harness import simulate_node
+from ssgovern.sim.cluster.mutants import CLUSTER_MUTANTS
 from ssgovern.sim.cluster.node_mutants import NODE_MUTANTS
 from ssgovern.sim.cluster.one_node import draw_one_node
+from ssgovern.sim.taps import Method, Taps
 
 _SEEDS = 100
 _SEEDS_OF_RARE_BUGS = {"retry_failed_sync": 300}
@@ -21,6 +27,25 @@ _LIKELIEST_WITH = {
     "slow_subscriber_skips": "SEND_BUFFER_BYTES",
 }
 """Seeds that draw this fault or knob are tried first, because other seeds rarely find the bug."""
+
+
+class _CheckedTaps(Taps):
+    def replace(
+        self, owner: type | ModuleType, name: str, make: Callable[[Method], object]
+    ) -> None:
+        original = getattr(owner, name)
+        super().replace(owner, name, make)
+        if inspect.isfunction(original):
+            accepted = inspect.getfullargspec(original)
+            replacement = inspect.signature(getattr(owner, name))
+            replacement.bind(*accepted.args, **dict.fromkeys(accepted.kwonlyargs))
+
+
+@pytest.mark.parametrize("name", NODE_MUTANTS | CLUSTER_MUTANTS)
+def test_a_planted_bug_accepts_the_arguments_of_the_code_that_it_replaces(name: str) -> None:
+    """A changed signature raises a TypeError here, long before the slow search for seeds runs."""
+    with _CheckedTaps() as taps:
+        (NODE_MUTANTS | CLUSTER_MUTANTS)[name].plant(taps)
 
 
 @pytest.mark.slow

@@ -80,6 +80,7 @@ def deregister_acked_early(taps: Taps) -> None:
         session: ServerSession,
         request: native_pb2.DeregisterRequest,
         waiter: Waiter,
+        _author: str = "",
     ) -> None:
         key = validation.service_key(request.service)
         record = log_pb2.Record()
