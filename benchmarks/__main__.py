@@ -19,11 +19,12 @@ from pathlib import Path
 
 import uvloop
 
-from benchmarks import interpreter, plugins, report, security
-from benchmarks.bench import OURS, Bench, Case
-from benchmarks.contender import Contender
-from benchmarks.cpu import describe_machine
-from benchmarks.load import Timing
+from benchmarks import plugins
+from benchmarks.harness import interpreter, report, security
+from benchmarks.harness.bench import OURS, Bench, Case
+from benchmarks.harness.contender import Contender
+from benchmarks.harness.cpu import describe_machine
+from benchmarks.harness.load import Timing
 from benchmarks.plugins import CLUSTER, NODE
 
 _ROUNDS = 3

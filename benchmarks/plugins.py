@@ -20,39 +20,34 @@ that our contender registers.
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
-from benchmarks import (
-    call_cases,
-    cases,
-    client_cases,
-    cluster_cases,
-    cluster_growth,
+from benchmarks.calls import call_cases, gateway_cases, rule_cases, spring_cases, spring_guard_cases
+from benchmarks.harness.bench import Case
+from benchmarks.harness.contender import Contender
+from benchmarks.harness.nodes import NODES
+from benchmarks.harness.ours import OurNode
+from benchmarks.harness.ours_cluster import OurCluster
+from benchmarks.peers.etcd import Etcd
+from benchmarks.peers.zookeeper import ZooKeeper
+from benchmarks.protocols import (
     coexistence,
-    compare,
-    config_cases,
     dns_cases,
-    gateway_cases,
-    http_cases,
-    log_cases,
     nacos_calls,
     nacos_cases,
     port_clients,
     protocol_cases,
-    rule_cases,
-    seata_cases,
-    spring_cases,
-    spring_guard_cases,
-    telemetry_cases,
-    telemetry_jvm_cases,
-    transaction_cases,
     zookeeper_cases,
 )
-from benchmarks.bench import Case
-from benchmarks.contender import Contender
-from benchmarks.nodes import NODES
-from benchmarks.ours import OurNode
-from benchmarks.ours_cluster import OurCluster
-from benchmarks.peers.etcd import Etcd
-from benchmarks.peers.zookeeper import ZooKeeper
+from benchmarks.registry import (
+    client_cases,
+    cluster_cases,
+    cluster_growth,
+    compare,
+    config_cases,
+    http_cases,
+    node_cases,
+)
+from benchmarks.telemetry import log_cases, telemetry_cases, telemetry_jvm_cases
+from benchmarks.transactions import seata_cases, transaction_cases
 from ssgovern.cli.bench.load import sample_instance
 
 
@@ -72,7 +67,7 @@ def _secured(*plain: Case) -> list[Case]:
 NODE = Section(
     "one node",
     [
-        *_secured(*compare.CASES, *cases.CASES, *client_cases.NODE_CASES, *http_cases.CASES),
+        *_secured(*compare.CASES, *node_cases.CASES, *client_cases.NODE_CASES, *http_cases.CASES),
         *config_cases.CASES,
         *rule_cases.CASES,
         *gateway_cases.CASES,

@@ -19,7 +19,6 @@ from pathlib import Path
 
 import uvloop
 
-from benchmarks.bench import OURS
 from benchmarks.company.events import CLIENTS, EVENTS, CompanyRun
 from benchmarks.company.fleet import Fleet
 from benchmarks.company.plan import Company
@@ -33,9 +32,10 @@ from benchmarks.company.servers import (
     our_nodes,
     rnacos_server,
 )
-from benchmarks.contender import Place, on_cores
-from benchmarks.cpu import no_full_collections
-from benchmarks.report import Result, write_json
+from benchmarks.harness.bench import OURS
+from benchmarks.harness.contender import Place, on_cores
+from benchmarks.harness.cpu import no_full_collections
+from benchmarks.harness.report import Result, write_json
 
 _FILES_PER_CLIENT = 4
 """A Nacos client has two connections, and a port uses at most half of a node's descriptors."""

@@ -21,7 +21,7 @@ from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from benchmarks.company.plan import BUSY_RATE, INSTANCES_PER_SERVICE, Company, CompanyProgram
-from benchmarks.contender import HOST
+from benchmarks.harness.contender import HOST
 from ssgovern.transport import http2
 from ssgovern.transport.hpack import HeaderDecoder
 from ssgovern.wire.handmade import varint

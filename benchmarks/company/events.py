@@ -18,9 +18,9 @@ from benchmarks.company import grpc_clients, http_clients, zookeeper_clients
 from benchmarks.company.fleet import Fleet
 from benchmarks.company.plan import COMMON_ITEM, INSTANCES_PER_SERVICE, NAMESPACES, Company
 from benchmarks.company.servers import ServerProcess
-from benchmarks.contender import Place, dying_with_us, on_cores
-from benchmarks.load import LoadError
-from benchmarks.report import Figure
+from benchmarks.harness.contender import Place, dying_with_us, on_cores
+from benchmarks.harness.load import LoadError
+from benchmarks.harness.report import Figure
 
 CLIENTS = {
     "nacos": grpc_clients.nacos_grpc,

@@ -9,8 +9,8 @@ from typing import TypeVar
 
 from benchmarks.company.plan import CompanyProgram
 from benchmarks.company.servers import Installation
-from benchmarks.contender import HOST
-from benchmarks.load import LoadError
+from benchmarks.harness.contender import HOST
+from benchmarks.harness.load import LoadError
 from ssgovern.transport.tls import TlsError, TlsStream
 
 P = TypeVar("P", bound=asyncio.Protocol)

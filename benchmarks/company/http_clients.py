@@ -16,8 +16,8 @@ import httptools
 
 from benchmarks.company.fleet import FAILURES, Fleet
 from benchmarks.company.plan import CompanyProgram
-from benchmarks.load import LoadError
-from benchmarks.protocol_cases import http_request
+from benchmarks.harness.load import LoadError
+from benchmarks.protocols.protocol_cases import http_request
 
 _RETRY_S = 5.0
 _TIMEOUT_S = {"nacos": 3.0, "eureka": 8.0, "consul": 10.0}

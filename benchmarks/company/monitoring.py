@@ -29,14 +29,14 @@ import httpx
 import psutil
 import uvloop
 
-from benchmarks.bench import OURS
 from benchmarks.company.agents import METRICS_PERIOD_S, PERIOD_S, AgentLoad, Agents
 from benchmarks.company.history import write_history
 from benchmarks.company.plan import NAMESPACES, RECEIVER, Company, CompanyProgram, CompanyService
 from benchmarks.company.servers import COMMAND, Installation, ServerProcess, our_nodes
-from benchmarks.contender import HOST, Place, StartError, free_port, on_cores
-from benchmarks.cpu import no_full_collections
-from benchmarks.report import Figure, Result, write_json
+from benchmarks.harness.bench import OURS
+from benchmarks.harness.contender import HOST, Place, StartError, free_port, on_cores
+from benchmarks.harness.cpu import no_full_collections
+from benchmarks.harness.report import Figure, Result, write_json
 from ssgovern.capabilities.rollouts.deployments.ledger import DEPLOYMENTS
 from ssgovern.capabilities.rollouts.deployments.model import Deployments
 from ssgovern.capabilities.telemetry.limits import ALARMS_LAG_MS

@@ -10,8 +10,8 @@ import subprocess
 from pathlib import Path
 
 from benchmarks.company.fleet import Fleet
-from benchmarks.contender import StartError, dying_with_us, free_port
-from benchmarks.load import LoadError
+from benchmarks.harness.contender import StartError, dying_with_us, free_port
+from benchmarks.harness.load import LoadError
 
 _ITEM = "orders.properties"
 _WAIT_S_MAX = 300.0

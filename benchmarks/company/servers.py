@@ -18,13 +18,13 @@ from pathlib import Path
 import psutil
 
 import ssgovern
-from benchmarks import security
 from benchmarks.company.plan import NAMESPACES, Company
-from benchmarks.contender import HOST, Place, StartError, dying_with_us, free_port, on_cores
-from benchmarks.load import LoadError
-from benchmarks.nacos_cases import port_pair
-from benchmarks.nodes import is_whole
+from benchmarks.harness import security
+from benchmarks.harness.contender import HOST, Place, StartError, dying_with_us, free_port, on_cores
+from benchmarks.harness.load import LoadError
+from benchmarks.harness.nodes import is_whole
 from benchmarks.peers.nacos import NacosConnection
+from benchmarks.protocols.nacos_cases import port_pair
 from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.values import ClusterStatus

@@ -24,8 +24,8 @@ import uvloop
 from benchmarks.company.agents import PERIOD_S, Agents, field
 from benchmarks.company.monitoring import MonitoredCompany
 from benchmarks.company.plan import Company
-from benchmarks.contender import Place, on_cores
-from benchmarks.cpu import no_full_collections
+from benchmarks.harness.contender import Place, on_cores
+from benchmarks.harness.cpu import no_full_collections
 from ssgovern.collector.store.records import trace_numbers
 from ssgovern.collector.store.segments import DuckRecords
 

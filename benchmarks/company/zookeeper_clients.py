@@ -12,9 +12,9 @@ from typing import cast
 
 from benchmarks.company.fleet import FAILURES, Fleet
 from benchmarks.company.plan import CompanyProgram
-from benchmarks.load import LoadError
+from benchmarks.harness.load import LoadError
 from benchmarks.peers import jute
-from benchmarks.zookeeper_cases import folder_of, provider_of, watch_of
+from benchmarks.protocols.zookeeper_cases import folder_of, provider_of, watch_of
 
 _SESSION_S = 30
 _AUTH, _AUTH_XID, _WATCH_XID = 100, -4, -1

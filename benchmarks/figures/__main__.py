@@ -16,11 +16,11 @@ import sys
 import time
 from pathlib import Path
 
-from benchmarks import interpreter
 from benchmarks.company.servers import build_rnacos
-from benchmarks.cpu import describe_machine
 from benchmarks.figures.documents import PLAN, RESULT, ROOT, rendered
 from benchmarks.figures.tables import Figures, MissingFigureError, StoredRun, figures_of, with_later
+from benchmarks.harness import interpreter
+from benchmarks.harness.cpu import describe_machine
 from ssgovern.version import __version__
 
 _PACKAGES = {

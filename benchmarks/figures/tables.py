@@ -4,8 +4,8 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Literal, NotRequired, TypedDict
 
-from benchmarks.bench import OURS
-from benchmarks.report import Unit, humane
+from benchmarks.harness.bench import OURS
+from benchmarks.harness.report import Unit, humane
 
 Language = Literal["en", "zh"]
 Figures = Mapping[str, tuple[float, Unit]]

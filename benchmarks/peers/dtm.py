@@ -11,8 +11,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from benchmarks.contender import HOST, Place, free_port, running
-from benchmarks.load import LoadError
+from benchmarks.harness.contender import HOST, Place, free_port, running
+from benchmarks.harness.load import LoadError
 
 NAME = "DTM 1.19 with PostgreSQL"
 _BUILT = Path(__file__).resolve().parents[2] / ".bench" / "dtm"

@@ -10,11 +10,11 @@ import shutil
 import subprocess
 from collections.abc import AsyncIterator, Mapping, Sequence
 
-from benchmarks import security
-from benchmarks.contender import HOST, Address, Place, Process, free_port, running
-from benchmarks.load import ClosedLoop, LoadError, Tally, connect
-from benchmarks.payload import NUMBER_DIGITS, field_bytes, key_prefix, varint
+from benchmarks.harness import security
+from benchmarks.harness.contender import HOST, Address, Place, Process, free_port, running
+from benchmarks.harness.load import ClosedLoop, LoadError, Tally, connect
 from benchmarks.peers.http2 import UnaryClient
+from benchmarks.peers.payload import NUMBER_DIGITS, field_bytes, key_prefix, varint
 
 _PUT = "/etcdserverpb.KV/Put"
 # message PutRequest { bytes key = 1; bytes value = 2; ... }

@@ -15,7 +15,7 @@ import asyncio
 import struct
 from time import perf_counter
 
-from benchmarks.load import ClosedLoop, Tally
+from benchmarks.harness.load import ClosedLoop, Tally
 
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8
 _END_STREAM, _ACK, _END_HEADERS = 0x1, 0x1, 0x4

@@ -11,7 +11,7 @@ from collections import deque
 from itertools import repeat
 from time import perf_counter
 
-from benchmarks.load import ClosedLoop, Tally
+from benchmarks.harness.load import ClosedLoop, Tally
 
 CREATE, EXISTS = 1, 3
 PERSISTENT = 0

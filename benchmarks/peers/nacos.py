@@ -11,8 +11,8 @@ import struct
 from collections.abc import Callable
 from typing import cast
 
-from benchmarks.contender import Address
-from benchmarks.load import LoadError
+from benchmarks.harness.contender import Address
+from benchmarks.harness.load import LoadError
 from benchmarks.peers.http2 import DATA, HEADERS, PING, RST_STREAM, SETTINGS, WINDOW_UPDATE, frame
 from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 from ssgovern.transport.http2 import END_HEADERS, END_STREAM, PREFACE, framed

@@ -12,11 +12,11 @@ import subprocess
 from collections.abc import AsyncIterator, Sequence
 from pathlib import Path
 
-from benchmarks import security
-from benchmarks.contender import HOST, Address, Place, Process, free_port, running
-from benchmarks.load import ClosedLoop, LoadError, Tally
-from benchmarks.payload import NUMBER_DIGITS, PARENT, key_prefix
+from benchmarks.harness import security
+from benchmarks.harness.contender import HOST, Address, Place, Process, free_port, running
+from benchmarks.harness.load import ClosedLoop, LoadError, Tally
 from benchmarks.peers.jute import NODE_EXISTS, Caller, CreateClient
+from benchmarks.peers.payload import NUMBER_DIGITS, PARENT, key_prefix
 
 _JAR = Path("/usr/share/java/zookeeper.jar")
 _LOGGING = ("slf4j-log4j12.jar", "log4j-1.2.jar")

@@ -27,7 +27,7 @@ from typing import Any, NamedTuple
 import aiohttp
 
 import ssgovern
-from benchmarks.contender import free_port
+from benchmarks.harness.contender import free_port
 from benchmarks.zoo.place import COMMAND, ROOT, Place, stop, until
 from benchmarks.zoo.releases import RELEASES, SPRING_RELEASES, Release
 

@@ -12,7 +12,7 @@ from typing import Any
 
 import aiohttp
 
-from benchmarks.contender import dying_with_us, free_port
+from benchmarks.harness.contender import dying_with_us, free_port
 
 ROOT = Path(__file__).parents[2]
 COMMAND = (sys.executable, "-m", "ssgovern.cli.main")

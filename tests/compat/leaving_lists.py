@@ -22,7 +22,7 @@ from benchmarks.company import grpc_clients
 from benchmarks.company.fleet import FAILURES, Fleet
 from benchmarks.company.plan import Company
 from benchmarks.company.servers import Installation, ServerProcess
-from benchmarks.contender import Place
+from benchmarks.harness.contender import Place
 from benchmarks.peers.nacos import NacosConnection
 
 _ARRIVALS_PER_S = 20

@@ -22,7 +22,7 @@ from support.clusters import Cluster, has_rejoined, is_whole, until_status
 from support.nacos_clients import nacos_port
 
 import ssgovern
-from benchmarks.load import LoadError
+from benchmarks.harness.load import LoadError
 from benchmarks.peers.nacos import JAVA_WAITS_S, NacosConnection
 
 CLIENTS = int(os.environ.get("COMPAT_NACOS_CLIENTS", "300"))

@@ -12,11 +12,11 @@ from functools import partial
 import pytest
 
 import ssgovern
-from benchmarks.load import LoadError
+from benchmarks.harness.load import LoadError
 from benchmarks.peers import jute
 from benchmarks.peers.nacos import JAVA_WAITS_S, NacosConnection
-from benchmarks.protocol_cases import http_request, to_consul, to_eureka
-from benchmarks.zookeeper_cases import provider_of
+from benchmarks.protocols.protocol_cases import http_request, to_consul, to_eureka
+from benchmarks.protocols.zookeeper_cases import provider_of
 from ssgovern import limits
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.config.load import load_config

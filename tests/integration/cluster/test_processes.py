@@ -23,7 +23,7 @@ from support.waiting import until
 
 import ssgovern
 from benchmarks.peers.nacos import NacosConnection
-from benchmarks.zookeeper_cases import ZooKeeperSession, provider_of
+from benchmarks.protocols.zookeeper_cases import ZooKeeperSession, provider_of
 
 SERVICES = [f"service-{number}" for number in range(24)]
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from benchmarks.figures import documents, tables
-from benchmarks.report import Unit
+from benchmarks.harness.report import Unit
 
 ROW = tables.Row(step="s", title=".*: rate", peers=["etcd"], en="Writes", zh="写入")
 

@@ -1,0 +1,1 @@
+"""Cases of governed calls: the SDK, the Spring starter and the gateway."""

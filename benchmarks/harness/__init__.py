@@ -1,0 +1,1 @@
+"""Starts servers, applies load, measures and reports, for all cases."""

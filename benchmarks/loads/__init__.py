@@ -1,0 +1,1 @@
+"""The clients and the generated data with which cases load a server."""

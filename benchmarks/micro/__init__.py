@@ -1,0 +1,1 @@
+"""Programs that each measure one code path, for use while profiling."""

@@ -1,0 +1,1 @@
+"""Cases of other products' protocols, beside their original servers."""

@@ -1,0 +1,315 @@
+"""What busy JVMs cost a collector, what reporting costs them, and whether they lose spans.
+
+The baseline is the collector of `EARLIER`, the last commit before the starter counted calls.
+"""
+
+import asyncio
+import contextlib
+import json
+import subprocess
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import httpx
+
+import ssgovern
+from benchmarks.calls.gateway_cases import _get, _missing
+from benchmarks.calls.spring_cases import maven
+from benchmarks.calls.spring_guard_cases import _build
+from benchmarks.harness.bench import OURS, Bench, Case
+from benchmarks.harness.contender import HOST, free_port, running
+from benchmarks.harness.cpu import process_cpu_s
+from benchmarks.harness.load import LoadError
+from benchmarks.harness.report import Figure, Result
+from benchmarks.loads.span_sender import SPANS, SpanExporter, exchange, template
+from benchmarks.loads.telemetry_relay import RELAY_HOST, RecordedRequest, Relay, fleet_of, replay
+from benchmarks.peers.gateways import nginx_with
+
+EARLIER = "3c4a4bd1"
+RATE = 100
+"""The requests that one JVM serves in a second."""
+_ROOT = Path(__file__).parents[2]
+_AGENT = "io.opentelemetry.javaagent:opentelemetry-javaagent:2.34.0"
+_OFF, _WITH_AGENT, _WITH_STARTER = "no reporting", "the agent", "the starter"
+_FLEETS = {EARLIER: 10, _WITH_AGENT: 10, _WITH_STARTER: 200}
+"""The JVMs whose requests each collector receives in the replay."""
+_CONNECTIONS = 4
+_SPANS_PER_S, _SMALL_PER_S, _QUEUE_SPANS = 5_000, 150, 2_048
+
+
+class _Site(NamedTuple):
+    """A node, and the process and the port of its collector."""
+
+    native_port: int
+    http_port: int
+    pid: int
+    port: int
+
+    async def served(self) -> int:
+        """Return the calls that the service `shop` has received, by the collector's count."""
+        answer = await exchange(self.http_port, "GET /api/v1/telemetry/services HTTP/1.1")
+        return sum(e["calls"] for e in json.loads(answer)["services"] if e["service"] == "shop")
+
+
+def _earlier_tree(bench: Bench) -> Path:
+    """Return the sources of `EARLIER`, with their hot path compiled."""
+    tree = bench.directory / "earlier-sources"
+    if not tree.exists():
+        tree.mkdir()
+        files = subprocess.check_output(["git", "archive", EARLIER, "src", "scripts"], cwd=_ROOT)
+        subprocess.run(["tar", "-x"], input=files, cwd=tree, check=True)
+        subprocess.run([sys.executable, "scripts/build_compiled.py"], cwd=tree, check=True)
+    return tree
+
+
+async def _site(bench: Bench, stack: contextlib.AsyncExitStack, name: str, *flags: str) -> _Site:
+    """Start a node, and a collector on the server's core. `name` may be `EARLIER`."""
+    sources = (_earlier_tree(bench) if name == EARLIER else _ROOT) / "src"
+    command = ["env", f"PYTHONPATH={sources}", sys.executable, "-m", "ssgovern.cli.main"]
+    native, http, port = free_port(), free_port(), free_port()
+    node = [*command, "server", f"--listen-port={native}", f"--http-port={http}"]
+    await stack.enter_async_context(running([*node, "--telemetry-start=never"], bench.place(name)))
+    argv = [*command, "telemetry", f"--server={HOST}:{native}", f"--http-port={port}", *flags]
+    place = bench.place(f"collector of {name}")
+    collector = await stack.enter_async_context(running([*argv, "--grpc-port=0"], place))
+
+    async def is_ready() -> None:
+        await exchange(port, "GET /healthz/ready HTTP/1.1")
+
+    await collector.until_serving(is_ready)
+    if str(sources) not in Path(f"/proc/{collector.pid}/maps").read_text():
+        raise LoadError(f"the collector does not run the compiled hot path of {sources}")
+    return _Site(native, http, collector.pid, port)
+
+
+def _working_s(pid: int) -> float:
+    """Return a JVM's CPU time without that of its compilers, which go on for many minutes."""
+    total_s = process_cpu_s(pid)
+    for task in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            if "CompilerThre" in (task / "comm").read_text():
+                total_s -= int((task / "schedstat").read_text().split()[0]) / 1e9
+    return total_s
+
+
+async def _requests(port: int, count: int, rate: float) -> None:
+    """Send requests at `rate`, or as fast as a few connections get their answers."""
+    numbers, began_s = iter(range(count)), time.monotonic()
+
+    async def send() -> None:
+        reader, writer = await asyncio.open_connection(HOST, port)
+        with contextlib.closing(writer):
+            for number in numbers:
+                await asyncio.sleep(began_s + number / rate - time.monotonic())
+                writer.write(f"GET /orders/{number} HTTP/1.1\r\nhost: shop\r\n\r\n".encode())
+                head = await reader.readuntil(b"\r\n\r\n")
+                if not head.startswith(b"HTTP/1.1 200") or await reader.readexactly(1) != b"1":
+                    raise LoadError(f"the application answered {head[:40]!r}")
+
+    await asyncio.gather(*(send() for _ in range(_CONNECTIONS)))
+
+
+async def _jvm(
+    bench: Bench, stack: contextlib.AsyncExitStack, name: str, site: _Site, options: Sequence[str]
+) -> tuple[int, int]:
+    """Start the application on all cores; return its process id and port."""
+    port, place = free_port(), bench.place(f"shop with {name}")
+    settings = {
+        "spring.application.name": "shop",
+        "server.address": HOST,
+        "server.port": port,
+        "server.tomcat.max-keep-alive-requests": -1,
+        "ssgovern.server": f"{HOST}:{site.http_port}",
+        "ssgovern.mode": "full",
+        "ssgovern.report.enabled": str(name == _WITH_STARTER).lower(),
+    }
+    # A compiler's thread that ends would take its CPU time out of `_working_s`.
+    argv = ["java", "-Xmx512m", "-XX:-UseDynamicNumberOfCompilerThreads", "-Duser.home=."]
+    argv += [*options, "bench.Busy", *(f"--{key}={value}" for key, value in settings.items())]
+    cores = [*{*bench.server_cores, *bench.load_cores}]
+    process = await stack.enter_async_context(running(argv, replace(place, server_cores=cores)))
+
+    async def answers() -> None:
+        if not await _get(port, "/orders/1"):
+            raise ConnectionError("the answer is not 200")
+
+    await process.until_serving(answers, within_s=300.0)
+    return process.pid, port
+
+
+async def _relay(stack: contextlib.AsyncExitStack, *sites: _Site) -> Relay:
+    http = await stack.enter_async_context(httpx.AsyncClient(trust_env=False, timeout=30))
+    relay = Relay(http, [each.port for each in sites])
+    stack.callback((await asyncio.start_server(relay.serve, RELAY_HOST, sites[0].port)).close)
+    return relay
+
+
+def _used_s(sites: Mapping[str, _Site]) -> dict[str, float]:
+    return {name: process_cpu_s(each.pid) for name, each in sites.items()}
+
+
+class _Measured(NamedTuple):
+    """The CPU time of each collector and JVM in `seconds`, and what the JVMs sent meanwhile."""
+
+    began_s: float
+    seconds: float
+    requests: int
+    collectors_s: dict[str, float]
+    jvms_s: dict[str, float]
+    recorded: dict[str, list[RecordedRequest]]
+
+
+async def _with_jvms(bench: Bench, sites: Mapping[str, _Site], starter: Relay) -> _Measured:
+    """Run the three JVMs side by side, so that a drift of the machine's speed affects all alike."""
+    path = (await _build(bench, "Busy"))["Busy"]
+    await maven(bench.directory, "dependency:copy", f"-Dartifact={_AGENT}", "-DoutputDirectory=.")
+    [jar] = bench.directory.glob("opentelemetry-javaagent*.jar")
+    async with contextlib.AsyncExitStack() as stack:
+        stock = nginx_with(f"server {{ listen {HOST}:{(port := free_port())}; return 200 1; }}")
+        await stack.enter_async_context(running(stock.argv, bench.place("s"), files=stock.files))
+        for site in sites.values():
+            async with ssgovern.connect(f"{HOST}:{site.native_port}") as registry:
+                await registry.register("stock", host=HOST, port=port, ephemeral=False)
+        agent = await _relay(stack, sites[_WITH_AGENT], sites[EARLIER])
+        endpoint = f"-Dotel.exporter.otlp.endpoint=http://{RELAY_HOST}:{sites[_WITH_AGENT].port}"
+        start, own = partial(_jvm, bench, stack), sites[_WITH_AGENT]
+        bench.say("starting three JVMs")
+        started = await asyncio.gather(
+            start(_OFF, own, ["-cp", path]),
+            start(_WITH_AGENT, own, ["-cp", path, f"-javaagent:{jar}", endpoint]),
+            start(_WITH_STARTER, sites[_WITH_STARTER], ["-cp", path]),
+        )
+        pids = dict(zip((_OFF, _WITH_AGENT, _WITH_STARTER), (e[0] for e in started), strict=True))
+        warming, count = (500, 2_000) if bench.quick else (15_000, 60 * RATE)
+        bench.say("warming them up")
+        await asyncio.gather(*(_requests(each, warming, 3 * RATE) for _, each in started))
+        await asyncio.gather(*(_requests(each, 10 * RATE, RATE) for _, each in started))
+        bench.say(f"measuring at {RATE} requests a second")
+        began_s, before = time.monotonic(), _used_s(sites)
+        jvms_s = {name: -_working_s(pid) for name, pid in pids.items()}
+        await asyncio.gather(*(_requests(each, count, RATE) for _, each in started))
+        measured = _Measured(
+            began_s,
+            time.monotonic() - began_s,
+            count,
+            {name: used_s - before[name] for name, used_s in _used_s(sites).items()},
+            {name: jvms_s[name] + _working_s(pid) for name, pid in pids.items()},
+            {
+                name: [each for each in relay.recorded if each.at_s >= began_s]
+                for name, relay in (
+                    (EARLIER, agent),
+                    (_WITH_AGENT, agent),
+                    (_WITH_STARTER, starter),
+                )
+            },
+        )
+        await asyncio.sleep(15)
+    sent = 1 + warming + 10 * RATE + count
+    counted = {name: await each.served() for name, each in sites.items()}
+    if {counted[_WITH_AGENT], counted[_WITH_STARTER]} != {sent}:
+        raise LoadError(f"of {sent:,} requests, the collectors counted {counted}")
+    return measured
+
+
+def _compared(what: str, each_s: Mapping[str, float], note: str) -> list[Result]:
+    return [
+        Result(
+            f"telemetry: the collector's CPU time for a request with {name}, {what}",
+            {
+                OURS: Figure(each_s[name], "s"),
+                f"{EARLIER} with the agent": Figure(each_s[EARLIER], "s"),
+            },
+            f"≤ {share} ×",
+            each_s[name] <= share * each_s[EARLIER],
+            [note.format(jvms=_FLEETS[name], rate=1 / max(each_s[name], 1e-9))],
+        )
+        for name, share in ((_WITH_STARTER, 0.05), (_WITH_AGENT, 0.6))
+    ]
+
+
+async def busy_jvms(bench: Bench) -> list[Result]:
+    """One application without reporting, with the agent's defaults, and with only the starter."""
+    if missing := _missing("mvn", "javac", "nginx", "git"):
+        return [Result("telemetry: busy JVMs", {OURS: missing})]
+    async with contextlib.AsyncExitStack() as stack:
+        sites = {name: await _site(bench, stack, name) for name in (EARLIER, _WITH_AGENT)}
+        sites[_WITH_STARTER] = await _site(bench, stack, _WITH_STARTER, f"--advertise={RELAY_HOST}")
+        run = await _with_jvms(bench, sites, await _relay(stack, sites[_WITH_STARTER]))
+        bench.say("measuring the idle collectors")
+        before = _used_s(sites)
+        await asyncio.sleep(seconds := run.seconds / 2)
+        idle = {name: (used_s - before[name]) / seconds for name, used_s in _used_s(sites).items()}
+        requests, rate = run.requests, run.requests / run.seconds
+        alone = {e: (run.collectors_s[e] - idle[e] * run.seconds) / requests for e in sites}
+        in_fleet = {}
+        for name, site in sites.items():
+            bench.say(f"replaying {_FLEETS[name]} JVMs with {name}")
+            fleet = fleet_of(run.recorded[name], run.began_s, seconds, _FLEETS[name])
+            before_s = process_cpu_s(site.pid)
+            await replay(fleet, site.port)
+            used_s = process_cpu_s(site.pid) - before_s - idle[name] * seconds
+            in_fleet[name] = used_s / (_FLEETS[name] * rate * seconds)
+    added = {name: (each_s - run.jvms_s[_OFF]) / requests for name, each_s in run.jvms_s.items()}
+    shares = ", ".join(f"{each:.1%}" for each in idle.values())
+    return [
+        *_compared(
+            "one JVM", alone, f"at {rate:.0f} requests/s, less the idle collectors' {shares}"
+        ),
+        *_compared("a fleet", in_fleet, "{jvms} copies; a core carries {rate:,.0f} requests/s"),
+        Result(
+            "telemetry: CPU time that reporting adds to a request of the application",
+            {OURS: Figure(added[_WITH_STARTER], "s"), "the agent": Figure(added[_WITH_AGENT], "s")},
+            "≤ a third of the agent's",
+            added[_WITH_STARTER] <= added[_WITH_AGENT] / 3,
+            [f"without reporting, a request takes {Figure(run.jvms_s[_OFF] / requests, 's')}"],
+        ),
+    ]
+
+
+async def _send_small(exporter: SpanExporter, number: int) -> None:
+    pieces, due_s = template(number % 20, 3), time.monotonic() + number / _SMALL_PER_S
+    while True:
+        await asyncio.sleep(due_s - time.monotonic())
+        await exporter.export(pieces)
+        due_s += 1
+
+
+async def _lost_share(port: int, seconds: float) -> float:
+    """Export as OpenTelemetry's SDKs do: one batch at a time, from a queue that drops."""
+    pieces, made, queued, dropped = template(20), 0, 0, 0
+    with contextlib.closing(SpanExporter(port)) as exporter:
+        async with asyncio.TaskGroup() as tasks:
+            others = [tasks.create_task(_send_small(exporter, n)) for n in range(_SMALL_PER_S)]
+            await asyncio.sleep(4)
+            began_s = time.monotonic()
+            while (passed_s := time.monotonic() - began_s) < seconds:
+                new = int(_SPANS_PER_S * passed_s) - made
+                made, dropped = made + new, dropped + max(0, queued + new - _QUEUE_SPANS)
+                queued = min(queued + new, _QUEUE_SPANS)
+                if queued < SPANS:
+                    await asyncio.sleep(0.005)
+                else:
+                    queued -= SPANS
+                    await exporter.export(pieces)
+            for each in others:
+                each.cancel()
+    return dropped / made
+
+
+async def busy_sender(bench: Bench) -> list[Result]:
+    """One sender with full batches, beside many with small ones."""
+    lost = {}
+    for name in (OURS, EARLIER):
+        async with contextlib.AsyncExitStack() as stack:
+            port = (await _site(bench, stack, name)).port
+            lost[name] = Figure(await _lost_share(port, 5 if bench.quick else 30), "share")
+    what = f"spans lost by a sender of {_SPANS_PER_S:,}/s, beside {_SMALL_PER_S} small requests/s"
+    return [Result(f"telemetry: {what}", lost, "none", not lost[OURS].value)]
+
+
+CASES = (Case("telemetry-jvms", busy_jvms), Case("telemetry-busy-sender", busy_sender))

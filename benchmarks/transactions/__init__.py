@@ -1,0 +1,1 @@
+"""Cases of sagas and of the Seata port."""
