@@ -17,6 +17,28 @@ def _each(old: str, new: str, names: str) -> dict[str, str]:
     return {old + name: new + name for name in names.split()}
 
 
+_OF_MIGRATE = {
+    "running": "group_bridge",
+    "items": "item_steps",
+    "check.command": "check.check_command",
+    "check.access_log": "nacos.check.access_log",
+    "check.nacos": "nacos.check.steps",
+    "check.final": "nacos.check.final",
+    "check.nacos_clients": "nacos.check.client_survey",
+    "check.nacos_holdings": "nacos.check.snapshot",
+    "sides.nacos": "nacos.one_group",
+    "nacos.command": "nacos.move_commands",
+    "nacos.running": "nacos.bridge_tasks",
+    "nacos.instances": "nacos.cycle",
+    "nacos.items": "nacos.item_exchange",
+    "nacos.moves": "nacos.switches",
+    "nacos.server": "nacos.client",
+    "nacos.their_side": "nacos.their_instances",
+    "nacos.our_side": "nacos.our_instances",
+    "users": "nacos.users",
+    "nacos.users.command": "nacos.users.import_command",
+    "nacos.users.reading": "nacos.users.accounts",
+}
 MOVED = {
     **_each("", "core.", "raft replication controller registry storage"),
     **_each("", "server.", "node api service health"),
@@ -50,6 +72,7 @@ MOVED = {
         "nacos eureka consul zookeeper dns seata sentinel spring_config polling",
     ),
     **_each("capabilities.", "bridges.", "migrate kubernetes sites"),
+    **{f"bridges.migrate.{old}": f"bridges.migrate.{new}" for old, new in _OF_MIGRATE.items()},
     "shop": "cli.demo.shop_services",
     **_each("sdk.calls.", "sdk.calls.selection.", "balancing own_lanes probing routing"),
     **_each("sdk.calls.", "sdk.calls.limiters.", "limited_request limiting shared_limits waiting"),

@@ -13,8 +13,8 @@ from support import nacos_moves
 from support.nacos_moves import Move
 from support.ports import free_port
 
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
 from ssgovern.bridges.migrate.nacos.reader import NacosReader
-from ssgovern.bridges.migrate.nacos.server import NacosServer
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
 
 _NO_V1 = {"nacos.core.api.compatibility.client.enabled": "false"}
@@ -60,7 +60,7 @@ def test_many_namespaces_do_not_overflow_nacoss_queue_of_listings(move: Move) ->
 
     async def list_often() -> None:
         http = OldRegistryHttp("Nacos", parse_servers(move.url, 0, ""), 60, None)
-        reader = NacosReader(NacosServer(http, "nacos:nacos"))
+        reader = NacosReader(OldNacosClient(http, "nacos:nacos"))
         try:
             for _ in range(10):
                 assert {key.namespace for key in await reader.items(namespaces)} == {*namespaces}

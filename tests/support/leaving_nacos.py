@@ -12,7 +12,7 @@ from pathlib import Path
 import httpx
 
 import ssgovern
-from ssgovern.bridges.migrate.users.tokens import stop_issuing
+from ssgovern.bridges.migrate.nacos.users.tokens import stop_issuing
 from support.forked import ForkedCommand, run_forked
 from support.ports import free_port
 from support.waiting import wait_until

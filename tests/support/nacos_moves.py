@@ -18,10 +18,10 @@ import pytest
 
 import ssgovern
 import ssgovern.blocking
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
 from ssgovern.bridges.migrate.nacos.reader import NacosReader
-from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances
 from ssgovern.bridges.migrate.nacos.their_items import TheirItems
-from ssgovern.bridges.migrate.nacos.their_side import WholeNacos
 from ssgovern.bridges.migrate.nacos.values import ItemState
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
 from ssgovern.bridges.migrate.sides.side import OldRegistryError
@@ -318,8 +318,8 @@ def refuse_stale_writes(move: Move) -> None:
 
     async def write_late() -> None:
         http = OldRegistryHttp("Nacos", parse_servers(move.url, 0, ""), 60, None)
-        reader = NacosReader(NacosServer(http, "nacos:nacos"))
-        items = TheirItems(WholeNacos(reader, NacosNames("default"), 120))
+        reader = NacosReader(OldNacosClient(http, "nacos:nacos"))
+        items = TheirItems(TheirInstances(reader, NacosNames("default"), 120))
         key = ServiceKey(move.namespace, GROUP, "raced")
         try:
             for content in ("created", "changed"):

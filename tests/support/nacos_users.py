@@ -10,7 +10,7 @@ from functools import cache
 
 import bcrypt
 
-from ssgovern.bridges.migrate.users.reading import NacosAccounts, NacosPermission
+from ssgovern.bridges.migrate.nacos.users.accounts import NacosAccounts, NacosPermission
 
 SECRET = b"a key that only this test's Nacos has, 48 bytes."
 WRITTEN_KEY = base64.b64encode(SECRET).decode()

@@ -25,7 +25,7 @@ from support.planted import (
 from support.ports import free_port
 from support.processes import NodeProcess
 
-from ssgovern.bridges.migrate.check.final import obstacles_to_finish
+from ssgovern.bridges.migrate.nacos.check.final import obstacles_to_finish
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
 from ssgovern.cli.options import Target
 

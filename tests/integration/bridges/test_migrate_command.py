@@ -32,11 +32,11 @@ from ssgovern import Instance
 from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of
 from ssgovern.bridges.migrate.mirror import Mirror, PutCopy
+from ssgovern.bridges.migrate.nacos.one_group import NacosScope, NacosSide
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.consul import ConsulSide
 from ssgovern.bridges.migrate.sides.eureka import EurekaSide
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
-from ssgovern.bridges.migrate.sides.nacos import NacosScope, NacosSide
 from ssgovern.bridges.migrate.sides.ours import OurSide
 from ssgovern.bridges.migrate.sides.side import NameFilter, RegistrySide
 from ssgovern.runtime.tasks import cancelled

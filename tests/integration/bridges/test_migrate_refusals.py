@@ -23,8 +23,8 @@ from support.processes import NodeProcess
 import ssgovern.blocking
 from ssgovern import Instance
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of
+from ssgovern.bridges.migrate.nacos.one_group import NacosScope, NacosSide
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
-from ssgovern.bridges.migrate.sides.nacos import NacosScope, NacosSide
 from ssgovern.bridges.migrate.sides.ours import OurSide
 from ssgovern.bridges.migrate.sides.side import NameFilter, OldRegistryDownError
 from ssgovern.errors import PermissionDeniedError

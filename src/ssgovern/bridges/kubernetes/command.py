@@ -24,9 +24,9 @@ from ssgovern.bridges.kubernetes.syncing import (
     WatchedLists,
 )
 from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
+from ssgovern.bridges.migrate.group_bridge import fail, repeat
 from ssgovern.bridges.migrate.options import seconds_option
 from ssgovern.bridges.migrate.progress import BridgeProgress
-from ssgovern.bridges.migrate.running import fail, repeat
 from ssgovern.bridges.migrate.sides.side import OldRegistryError, for_each
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK

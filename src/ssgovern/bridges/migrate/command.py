@@ -10,8 +10,11 @@ import click
 from click.core import ParameterSource
 
 from ssgovern import limits
-from ssgovern.bridges.migrate.check.command import check
-from ssgovern.bridges.migrate.nacos.command import bridge, finish
+from ssgovern.bridges.migrate.check.check_command import check
+from ssgovern.bridges.migrate.group_bridge import BridgeOptions, OldRegistryLink, run_bridge
+from ssgovern.bridges.migrate.nacos.move_commands import bridge, finish
+from ssgovern.bridges.migrate.nacos.one_group import SILENCE_S_MAX, NacosScope, NacosSide
+from ssgovern.bridges.migrate.nacos.users.import_command import import_users
 from ssgovern.bridges.migrate.options import (
     check_bridge_name,
     login_options,
@@ -20,11 +23,8 @@ from ssgovern.bridges.migrate.options import (
     seconds_option,
 )
 from ssgovern.bridges.migrate.progress import BridgeProgress
-from ssgovern.bridges.migrate.running import BridgeOptions, OldRegistryLink, run_bridge
 from ssgovern.bridges.migrate.sides.consul import LOCKS_WARNING, ConsulSide
 from ssgovern.bridges.migrate.sides.eureka import EurekaSide
-from ssgovern.bridges.migrate.sides.nacos import SILENCE_S_MAX, NacosScope, NacosSide
-from ssgovern.bridges.migrate.users.command import import_users
 from ssgovern.cli.options import Target, client_command
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 from ssgovern.protocols.nacos.names import NACOS_GROUP, PUBLIC, our_group, their_group

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 from ssgovern.bridges.migrate.bridge import is_outage
-from ssgovern.bridges.migrate.items import ItemStep, OldItem, comment_for, step_for
+from ssgovern.bridges.migrate.item_steps import ItemStep, OldItem, comment_for, step_for
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, OldItemSource, for_each
 from ssgovern.errors import (

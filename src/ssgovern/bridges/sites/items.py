@@ -13,7 +13,7 @@ from contextlib import suppress
 
 from ssgovern.bridges.migrate.bridge import is_outage
 from ssgovern.bridges.migrate.configuration import ItemCopier
-from ssgovern.bridges.migrate.items import OldItem
+from ssgovern.bridges.migrate.item_steps import OldItem
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.bridges.sites.copies import origin_of

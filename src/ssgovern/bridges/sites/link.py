@@ -13,9 +13,9 @@ from functools import partial
 
 from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.bridges.migrate.copies import SideInstance
+from ssgovern.bridges.migrate.group_bridge import repeat
 from ssgovern.bridges.migrate.mirror import Mirror
 from ssgovern.bridges.migrate.progress import BridgeProgress
-from ssgovern.bridges.migrate.running import repeat
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.bridges.sites import copies, status
 from ssgovern.bridges.sites.failover import Failover, SwitchCopies

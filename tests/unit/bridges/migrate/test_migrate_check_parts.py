@@ -10,9 +10,9 @@ from typing import Any, cast
 
 import pytest
 
-from ssgovern.bridges.migrate.check.access_log import AccessLog
 from ssgovern.bridges.migrate.check.comparison import lasting
 from ssgovern.bridges.migrate.check.report import Observation, SideClient, _client_lines
+from ssgovern.bridges.migrate.nacos.check.access_log import AccessLog
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.protocols.nacos.http.routes import dialect_of
 from ssgovern.protocols.nacos.http.served import SERVED

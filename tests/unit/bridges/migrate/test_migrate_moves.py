@@ -1,4 +1,4 @@
-"""`Moves` and two mirrors between models of Nacos and of ss-govern, in virtual time."""
+"""`SwitchTracker` and two mirrors between models of Nacos and of ss-govern, in virtual time."""
 
 from __future__ import annotations
 
@@ -9,15 +9,15 @@ import pytest
 
 from ssgovern.bridges.migrate.copies import copy_of
 from ssgovern.bridges.migrate.mirror import Mirror, PutCopy, RemoveCopy
-from ssgovern.bridges.migrate.nacos.moves import (
+from ssgovern.bridges.migrate.nacos.our_instances import OurInstances
+from ssgovern.bridges.migrate.nacos.switches import (
     CarryChanges,
     HandOver,
     Lifespan,
-    Moves,
     PlacedInstance,
+    SwitchTracker,
 )
-from ssgovern.bridges.migrate.nacos.our_side import WholeCluster
-from ssgovern.bridges.migrate.nacos.their_side import WholeNacos, as_placed
+from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances, as_placed
 from ssgovern.model import Instance, ServiceKey
 
 CONNECTION, HEARTBEATS = Lifespan.CONNECTION, Lifespan.HEARTBEATS
@@ -70,9 +70,9 @@ class World:
             each.clear()
 
     def restart_bridge(self) -> None:
-        self.moves, self.is_new = Moves(HOLD_S), True
-        self.inward = Mirror("nacos/n", WholeCluster.traits, HOLD_S)
-        self.outward = Mirror("ss-govern", WholeNacos.traits, HOLD_S)
+        self.moves, self.is_new = SwitchTracker(HOLD_S), True
+        self.inward = Mirror("nacos/n", OurInstances.traits, HOLD_S)
+        self.outward = Mirror("ss-govern", TheirInstances.traits, HOLD_S)
 
     def switch(self) -> None:
         for each in self.clients:
@@ -291,7 +291,7 @@ def test_an_instance_that_came_while_no_bridge_ran_stays_disabled() -> None:
     """Its copy shows what an operator had made of it, and gives it none of its marks."""
     new = Client(8000, CONNECTION, 0).listed(in_nacos=False)
     old = replace(new, instance=replace(new.instance, enabled=False, weight=300.0))
-    moves = Moves(HOLD_S)
+    moves = SwitchTracker(HOLD_S)
     moves.on_listed([], [new, as_placed(copy_of(old, "nacos/n"))], 0.0)
     assert list(moves.pending.values()) == [
         CarryChanges(is_to_nacos=False, arrived=new, wanted=old)

@@ -19,7 +19,8 @@ from hypothesis import strategies as st
 from support.ports import free_port
 
 from ssgovern.bridges.migrate.copies import MARKS, SideInstance, copy_of
-from ssgovern.bridges.migrate.sides import consul, eureka, nacos
+from ssgovern.bridges.migrate.nacos import one_group as nacos
+from ssgovern.bridges.migrate.sides import consul, eureka
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
 from ssgovern.bridges.migrate.sides.side import (
     NameFilter,

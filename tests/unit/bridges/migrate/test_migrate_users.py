@@ -9,10 +9,10 @@ from time import time
 import pytest
 from support.nacos_users import SECRET, WRITTEN_KEY, accounts, dump, hashed, old_token
 
-from ssgovern.bridges.migrate.users.grants import grants_of
-from ssgovern.bridges.migrate.users.plan import ImportPlan, plan_import
-from ssgovern.bridges.migrate.users.reading import NacosAccounts, NacosPermission, read_dump
-from ssgovern.bridges.migrate.users.tokens import KEY_SETTING, KeyChoice, choose_key
+from ssgovern.bridges.migrate.nacos.users.accounts import NacosAccounts, NacosPermission, read_dump
+from ssgovern.bridges.migrate.nacos.users.grants import grants_of
+from ssgovern.bridges.migrate.nacos.users.plan import ImportPlan, plan_import
+from ssgovern.bridges.migrate.nacos.users.tokens import KEY_SETTING, KeyChoice, choose_key
 from ssgovern.core.controller.access import (
     AccessChange,
     AccessState,

@@ -12,7 +12,7 @@ import pytest
 from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.bridges.migrate.configuration import ItemCopier
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of
-from ssgovern.bridges.migrate.items import OldItem
+from ssgovern.bridges.migrate.item_steps import OldItem
 from ssgovern.bridges.migrate.mirror import Mirror, TargetTraits
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import NameFilter

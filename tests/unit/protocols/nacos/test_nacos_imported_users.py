@@ -15,9 +15,9 @@ from support.nacos_users import PASSWORDS, SECRET, accounts, hashed, old_token
 from support.ports import free_port
 
 import ssgovern
-from ssgovern.bridges.migrate.users.grants import OF_ADMIN
-from ssgovern.bridges.migrate.users.plan import plan_import
-from ssgovern.bridges.migrate.users.tokens import stop_issuing, store_key
+from ssgovern.bridges.migrate.nacos.users.grants import OF_ADMIN
+from ssgovern.bridges.migrate.nacos.users.plan import plan_import
+from ssgovern.bridges.migrate.nacos.users.tokens import stop_issuing, store_key
 from ssgovern.capabilities.clients.listing import list_clients
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
 from ssgovern.model.copies import FROM_NACOS_LABEL

@@ -12,10 +12,10 @@ import click
 from ssgovern.bridges.migrate.copies import own_copy
 from ssgovern.bridges.migrate.mirror import RemoveCopy
 from ssgovern.bridges.migrate.nacos import records
-from ssgovern.bridges.migrate.nacos.moves import Lifespan, PlacedInstance
+from ssgovern.bridges.migrate.nacos.bridge_tasks import NacosMove
 from ssgovern.bridges.migrate.nacos.our_items import OurItems
-from ssgovern.bridges.migrate.nacos.running import NacosMove
-from ssgovern.bridges.migrate.nacos.their_side import as_placed
+from ssgovern.bridges.migrate.nacos.switches import Lifespan, PlacedInstance
+from ssgovern.bridges.migrate.nacos.their_instances import as_placed
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.protocols.nacos.document import DEFAULT_CLUSTER

@@ -7,7 +7,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from ssgovern.bridges.migrate.items import comment_for
+from ssgovern.bridges.migrate.item_steps import comment_for
 from ssgovern.bridges.migrate.nacos import records
 from ssgovern.bridges.migrate.nacos.agreement import regular
 from ssgovern.bridges.migrate.nacos.left_behind import is_reserved

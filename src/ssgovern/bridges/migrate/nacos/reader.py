@@ -15,7 +15,8 @@ from collections.abc import Iterable
 from itertools import islice
 from typing import Any
 
-from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
+from ssgovern.bridges.migrate.nacos.one_group import CIPHER, nacos_instance
 from ssgovern.bridges.migrate.nacos.values import (
     GreyRelease,
     ItemState,
@@ -25,7 +26,6 @@ from ssgovern.bridges.migrate.nacos.values import (
     NacosService,
     ServiceDetail,
 )
-from ssgovern.bridges.migrate.sides.nacos import CIPHER, nacos_instance
 from ssgovern.bridges.migrate.sides.shapes import (
     number_in,
     object_in,
@@ -54,7 +54,7 @@ _NOT_FOUND_V3 = b"20004"
 class NacosReader:
     """Reads one Nacos. A new reader's first call of each method reads everything afresh."""
 
-    def __init__(self, server: NacosServer) -> None:
+    def __init__(self, server: OldNacosClient) -> None:
         self.server = server
         self._hosts: dict[NacosKey, tuple[object, tuple[NacosHost, ...]]] = {}
         """Each service's latest listing, and the instances in it, which are costly to build."""

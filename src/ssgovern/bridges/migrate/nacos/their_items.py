@@ -9,7 +9,7 @@ from ssgovern.bridges.migrate.nacos import records
 from ssgovern.bridges.migrate.nacos.agreement import regular
 from ssgovern.bridges.migrate.nacos.left_behind import left_of_items, our_keys
 from ssgovern.bridges.migrate.nacos.reader import item_names, service_names
-from ssgovern.bridges.migrate.nacos.their_side import WholeNacos
+from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances
 from ssgovern.bridges.migrate.nacos.values import ItemState, LeftBehind, NacosKey
 from ssgovern.bridges.migrate.sides.side import OldRegistryError
 from ssgovern.errors import LimitExceededError
@@ -24,7 +24,7 @@ _ABSENT_MD5 = "0" * 32
 class TheirItems:
     """The items of a Nacos. Its services and namespaces are those that `nacos` has last read."""
 
-    def __init__(self, nacos: WholeNacos) -> None:
+    def __init__(self, nacos: TheirInstances) -> None:
         self._nacos, self._reader, self._server = nacos, nacos.reader, nacos.reader.server
         self._keys: dict[ServiceKey, NacosKey] = {}
         self.left_behind: list[LeftBehind] = []

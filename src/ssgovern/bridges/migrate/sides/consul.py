@@ -26,7 +26,7 @@ from ssgovern.bridges.migrate.copies import (
     with_our_port,
     with_their_port,
 )
-from ssgovern.bridges.migrate.items import OldItem
+from ssgovern.bridges.migrate.item_steps import OldItem
 from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.bridges.migrate.sides.http import OldAnswer, OldRegistryHttp
 from ssgovern.bridges.migrate.sides.shapes import (

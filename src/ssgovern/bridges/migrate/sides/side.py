@@ -10,7 +10,7 @@ from fnmatch import fnmatchcase
 from typing import Protocol, TypeVar
 
 from ssgovern.bridges.migrate.copies import SideInstance
-from ssgovern.bridges.migrate.items import OldItem
+from ssgovern.bridges.migrate.item_steps import OldItem
 from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.errors import SsGovernError
 from ssgovern.runtime.tasks import TaskGroup

@@ -12,8 +12,8 @@ from dataclasses import dataclass, field
 from typing import Literal, NamedTuple, TypeAlias
 
 from ssgovern import limits
-from ssgovern.bridges.migrate.users.grants import OF_ADMIN, grants_of, merged
-from ssgovern.bridges.migrate.users.reading import NacosAccounts
+from ssgovern.bridges.migrate.nacos.users.accounts import NacosAccounts
+from ssgovern.bridges.migrate.nacos.users.grants import OF_ADMIN, grants_of, merged
 from ssgovern.core.controller.access import (
     BCRYPT_HASH,
     CONVERTED_ROLES,

@@ -141,7 +141,7 @@ class _Side:
         return new
 
 
-class Moves:
+class SwitchTracker:
     """Compares successive lists of both sides. All its state is soft."""
 
     def __init__(self, hold_s: float, *, writes_nacos: bool = True) -> None:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
 
-from ssgovern.bridges.migrate.users.reading import NacosPermission
+from ssgovern.bridges.migrate.nacos.users.accounts import NacosPermission
 from ssgovern.core.controller.access import ANY, Grant
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.protocols.nacos.names import NACOS_GROUP, PUBLIC

@@ -10,15 +10,15 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from ssgovern.bridges.migrate.check.access_log import AccessLog
 from ssgovern.bridges.migrate.check.comparison import SETTLE_S, add_our_clients
-from ssgovern.bridges.migrate.check.final import show_progress
-from ssgovern.bridges.migrate.check.nacos import NacosCheck
 from ssgovern.bridges.migrate.check.others import check_other
 from ssgovern.bridges.migrate.check.report import CheckReport
-from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.group_bridge import fail
+from ssgovern.bridges.migrate.nacos.check.access_log import AccessLog
+from ssgovern.bridges.migrate.nacos.check.final import show_progress
+from ssgovern.bridges.migrate.nacos.check.steps import NacosCheck
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
 from ssgovern.bridges.migrate.options import NACOS_DEFAULTS, login_options, open_old
-from ssgovern.bridges.migrate.running import fail
 from ssgovern.bridges.migrate.sides.consul import ConsulSide
 from ssgovern.bridges.migrate.sides.eureka import EurekaSide
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp
@@ -127,7 +127,7 @@ async def check(target: Target, /, url: str, **given: Any) -> int:
                 "ss-govern", options.our_url, NACOS_DEFAULTS, target.timeout_s, None, ca
             )
             stack.push_async_callback(ours.close)
-            our_port = NacosServer(ours, credentials)
+            our_port = OldNacosClient(ours, credentials)
         try:
             if kind == "nacos":
                 report = await _of_nacos(target, options, http, credentials, cluster, our_port)
@@ -148,7 +148,7 @@ async def _of_nacos(
     http: OldRegistryHttp,
     credentials: str,
     cluster: ClusterClient | None,
-    our_port: NacosServer | None,
+    our_port: OldNacosClient | None,
 ) -> CheckReport:
     log = AccessLog(http.servers[0].path)
     for given in options.logs:
@@ -156,7 +156,7 @@ async def _of_nacos(
             show_progress(f"reading {click.format_filename(path)}")
             log.read(path)
     names = NacosNames(target.namespace)
-    run = NacosCheck(NacosServer(http, credentials), credentials, names, show_progress)
+    run = NacosCheck(OldNacosClient(http, credentials), credentials, names, show_progress)
     report = run.report
     if cluster is not None:
         await add_our_clients(report, cluster, "nacos", target.timeout_s)

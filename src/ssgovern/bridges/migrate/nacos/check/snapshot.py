@@ -15,9 +15,9 @@ from typing import NamedTuple
 from ssgovern.bridges.migrate.check.differences import Facts, Holdings
 from ssgovern.bridges.migrate.check.report import Observation
 from ssgovern.bridges.migrate.copies import SideInstance, is_portless, metadata_for_export
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
 from ssgovern.bridges.migrate.nacos.left_behind import is_reserved, our_keys
 from ssgovern.bridges.migrate.nacos.reader import NacosReader, sorted_list
-from ssgovern.bridges.migrate.nacos.server import NacosServer
 from ssgovern.bridges.migrate.nacos.values import (
     GreyRelease,
     ItemState,
@@ -46,7 +46,7 @@ _REFUSED = (
 _NO_SETTINGS = Facts({"threshold": 0.0, "metadata": {}, "health checker": ()})
 
 
-class WholeNacos(NamedTuple):
+class NacosSnapshot(NamedTuple):
     """Everything that Nacos lists."""
 
     ids: list[str]
@@ -57,8 +57,8 @@ class WholeNacos(NamedTuple):
 
 
 async def read_nacos(
-    server: NacosServer, cluster: ClusterClient | None, names: NacosNames
-) -> WholeNacos:
+    server: OldNacosClient, cluster: ClusterClient | None, names: NacosNames
+) -> NacosSnapshot:
     """Read everything afresh. Raises OldRegistryError or SsGovernError."""
     reader = NacosReader(server)
     namespaces = await reader.namespaces()
@@ -68,11 +68,11 @@ async def read_nacos(
         ids += sorted({*await namespaces_of(await cluster.registry())} - {names.public, *ids})
     # Instances last, because they change most often.
     items = await reader.items(ids)
-    return WholeNacos(ids, namespaces, await reader.services(ids), items)
+    return NacosSnapshot(ids, namespaces, await reader.services(ids), items)
 
 
 async def both_holdings(
-    nacos: WholeNacos, cluster: ClusterClient, names: NacosNames
+    nacos: NacosSnapshot, cluster: ClusterClient, names: NacosNames
 ) -> tuple[Holdings, Holdings]:
     """Read our side, and return both under our names. Raises SsGovernError."""
     old, ours = Holdings(), Holdings()
@@ -194,7 +194,7 @@ def _of_item(item: ItemState) -> Facts:
 
 
 async def answer_differences(
-    nacos: WholeNacos, old: NacosServer, ours: NacosServer
+    nacos: NacosSnapshot, old: OldNacosClient, ours: OldNacosClient
 ) -> list[Observation]:
     """Ask Nacos and our Nacos port for each list and item, on the routes of clients."""
     is_v3 = await old.is_v3()
@@ -203,7 +203,7 @@ async def answer_differences(
         for each in nacos.services
     }
 
-    async def hosts(server: NacosServer, key: NacosKey) -> object:
+    async def hosts(server: OldNacosClient, key: NacosKey) -> object:
         query = {"namespaceId": key.namespace, "groupName": key.group, "serviceName": key.name}
         rows = []
         if is_v3:
@@ -217,7 +217,7 @@ async def answer_differences(
         usable = (it for it in rows if it.get("healthy") and it.get("enabled") and it.get("port"))
         return {(str(it.get("ip")), str(it.get("port"))) for it in usable}
 
-    async def content(server: NacosServer, key: NacosKey) -> object:
+    async def content(server: OldNacosClient, key: NacosKey) -> object:
         query = {"dataId": key.name, "group": key.group, "groupName": key.group}
         query["namespaceId" if is_v3 else "tenant"] = "" if key[0] == PUBLIC else key.namespace
         path = "/v3/client/cs/config" if is_v3 else "/v1/cs/configs"

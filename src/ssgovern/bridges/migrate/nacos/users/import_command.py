@@ -14,12 +14,17 @@ from typing import Any
 
 import click
 
+from ssgovern.bridges.migrate.group_bridge import fail
+from ssgovern.bridges.migrate.nacos.users import tokens
+from ssgovern.bridges.migrate.nacos.users.accounts import (
+    NacosAccounts,
+    read_dump,
+    read_server,
+    read_token,
+)
+from ssgovern.bridges.migrate.nacos.users.plan import ImportPlan, plan_import
 from ssgovern.bridges.migrate.options import NACOS_DEFAULTS, login_options, open_old
-from ssgovern.bridges.migrate.running import fail
 from ssgovern.bridges.migrate.sides.side import OldRegistryError
-from ssgovern.bridges.migrate.users import tokens
-from ssgovern.bridges.migrate.users.plan import ImportPlan, plan_import
-from ssgovern.bridges.migrate.users.reading import NacosAccounts, read_dump, read_server, read_token
 from ssgovern.cli.admin.access import span_ms
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK

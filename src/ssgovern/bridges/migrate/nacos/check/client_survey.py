@@ -12,8 +12,8 @@ from itertools import product
 from typing import Any
 
 from ssgovern.bridges.migrate.check.report import CheckReport, SideClient
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
 from ssgovern.bridges.migrate.nacos.reader import item_names
-from ssgovern.bridges.migrate.nacos.server import NacosServer
 from ssgovern.bridges.migrate.nacos.values import NacosKey, NacosService
 from ssgovern.bridges.migrate.sides.shapes import object_in, objects_in, pairs_in, text_in
 from ssgovern.bridges.migrate.sides.side import OldRegistryError, for_each
@@ -32,10 +32,10 @@ _SAMPLES_AT_ONCE = 16
 class ClientSurvey:
     """One look at the clients. What it cannot read goes into the report."""
 
-    def __init__(self, server: NacosServer, credentials: str, report: CheckReport) -> None:
+    def __init__(self, server: OldNacosClient, credentials: str, report: CheckReport) -> None:
         self._server, self._report = server, report
         self._members = [
-            NacosServer(server.http.only(it), credentials) for it in server.http.servers
+            OldNacosClient(server.http.only(it), credentials) for it in server.http.servers
         ]
         self._is_v3 = False
         self._found: list[SideClient] = []
@@ -147,7 +147,7 @@ class ClientSurvey:
         if self._is_v3:
             path, servers = "/v3/admin/cs/config/listener", [self._server]
 
-        async def addresses(asked: tuple[NacosKey, NacosServer]) -> dict[str, Any]:
+        async def addresses(asked: tuple[NacosKey, OldNacosClient]) -> dict[str, Any]:
             key, server = asked
             query = item_names(key, is_v3=self._is_v3) | {"sampleTime": "1"}
             answer = object_in(await server.get(path, query), "listeners")

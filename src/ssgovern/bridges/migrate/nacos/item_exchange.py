@@ -16,14 +16,14 @@ from typing import NamedTuple
 from ssgovern.bridges.migrate.bridge import is_outage
 from ssgovern.bridges.migrate.nacos import records
 from ssgovern.bridges.migrate.nacos.agreement import ItemFlow, difference, flow_of, is_mass_deletion
-from ssgovern.bridges.migrate.nacos.instances import WholeBridge
+from ssgovern.bridges.migrate.nacos.cycle import NacosCycle
 from ssgovern.bridges.migrate.nacos.ledger import AgreementLedger
+from ssgovern.bridges.migrate.nacos.one_group import CIPHER
 from ssgovern.bridges.migrate.nacos.our_items import OurItem, OurItems
+from ssgovern.bridges.migrate.nacos.their_instances import shown
 from ssgovern.bridges.migrate.nacos.their_items import TheirItems
-from ssgovern.bridges.migrate.nacos.their_side import shown
 from ssgovern.bridges.migrate.nacos.values import ItemState, LeftBehind
 from ssgovern.bridges.migrate.progress import BridgeProgress
-from ssgovern.bridges.migrate.sides.nacos import CIPHER
 from ssgovern.bridges.migrate.sides.side import FAILURES, REQUESTS_AT_ONCE, NameFilter, for_each
 from ssgovern.errors import RevisionConflictError
 from ssgovern.model import ServiceKey
@@ -57,7 +57,7 @@ class ItemExchange:
 
     def __init__(
         self,
-        bridge: WholeBridge,
+        bridge: NacosCycle,
         client: ClusterClient,
         wanted: NameFilter,
         progress: BridgeProgress,

@@ -7,14 +7,14 @@ from collections.abc import Awaitable, Callable, Iterable
 from dataclasses import replace
 from typing import NamedTuple, NoReturn
 
-from ssgovern.bridges.migrate.nacos.instances import WholeBridge
-from ssgovern.bridges.migrate.nacos.items import ItemExchange
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
+from ssgovern.bridges.migrate.nacos.cycle import NacosCycle
+from ssgovern.bridges.migrate.nacos.item_exchange import ItemExchange
 from ssgovern.bridges.migrate.nacos.left_behind import UNSEEN
-from ssgovern.bridges.migrate.nacos.our_side import WholeCluster
+from ssgovern.bridges.migrate.nacos.our_instances import OurInstances
 from ssgovern.bridges.migrate.nacos.reader import NacosReader
 from ssgovern.bridges.migrate.nacos.register import MoveRegister
-from ssgovern.bridges.migrate.nacos.server import NacosServer
-from ssgovern.bridges.migrate.nacos.their_side import WholeNacos
+from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances
 from ssgovern.bridges.migrate.nacos.values import LeftBehind
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter
@@ -33,7 +33,7 @@ _LINES_MAX, _LINE_CHARS_MAX = 10, 400
 _wall_ms = RealRuntime().wall_ms
 
 
-class WholeOptions(NamedTuple):
+class MoveOptions(NamedTuple):
     """The options of `ss-govern migrate bridge`. Times are in seconds."""
 
     name: str = ""
@@ -52,8 +52,8 @@ class NacosMove:
         self,
         target: Target,
         client: ClusterClient,
-        server: NacosServer,
-        options: WholeOptions,
+        server: OldNacosClient,
+        options: MoveOptions,
         progress: BridgeProgress,
     ) -> None:
         self._options, self._progress, self.is_dry = options, progress, options.dry_run
@@ -62,10 +62,10 @@ class NacosMove:
         origins = f"nacos/{name}", "/".join(filter(None, ("ss-govern", options.name)))
         wanted = NameFilter(skipped=options.skipped)
         sides = (
-            WholeNacos(NacosReader(server), NacosNames(target.namespace), options.ttl),
-            WholeCluster(client, target.namespace, ttl_s=options.ttl, timeout_s=target.timeout_s),
+            TheirInstances(NacosReader(server), NacosNames(target.namespace), options.ttl),
+            OurInstances(client, target.namespace, ttl_s=options.ttl, timeout_s=target.timeout_s),
         )
-        self.bridge = WholeBridge(
+        self.bridge = NacosCycle(
             sides,
             origins,
             wanted,

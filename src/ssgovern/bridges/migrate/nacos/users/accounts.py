@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp
 from ssgovern.bridges.migrate.sides.shapes import number_in, object_in, objects_in, text_in
 from ssgovern.bridges.migrate.sides.side import OldRegistryError
@@ -56,7 +56,7 @@ class NacosAccounts:
 
 async def read_server(http: OldRegistryHttp, credentials: str) -> NacosAccounts:
     """Read the tables as an administrator of Nacos. Raises OldRegistryError."""
-    server, tables = NacosServer(http, credentials), {}
+    server, tables = OldNacosClient(http, credentials), {}
     is_v3 = await server.is_v3()
     for table, columns in _COLUMNS.items():
         path = f"/v3/auth/{table[:-1]}/list" if is_v3 else f"/v1/auth/{table}"
@@ -74,7 +74,7 @@ async def read_server(http: OldRegistryHttp, credentials: str) -> NacosAccounts:
 
 async def read_token(http: OldRegistryHttp, credentials: str) -> str:
     """Log in, and return the token; empty without credentials. Raises OldRegistryError."""
-    await NacosServer(http, credentials).send("GET", "/v1/ns/operator/metrics")
+    await OldNacosClient(http, credentials).send("GET", "/v1/ns/operator/metrics")
     return http.secrets.get("token", "")
 
 

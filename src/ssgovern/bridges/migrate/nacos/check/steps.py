@@ -5,19 +5,19 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 
-from ssgovern.bridges.migrate.check import nacos_holdings
-from ssgovern.bridges.migrate.check.access_log import AccessLog
 from ssgovern.bridges.migrate.check.comparison import lasting
 from ssgovern.bridges.migrate.check.differences import differences
-from ssgovern.bridges.migrate.check.nacos_clients import ClientSurvey
-from ssgovern.bridges.migrate.check.nacos_holdings import WholeNacos, read_nacos
 from ssgovern.bridges.migrate.check.report import CheckReport, Observation, merged
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of
 from ssgovern.bridges.migrate.nacos import left_behind
-from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.nacos.check import snapshot
+from ssgovern.bridges.migrate.nacos.check.access_log import AccessLog
+from ssgovern.bridges.migrate.nacos.check.client_survey import ClientSurvey
+from ssgovern.bridges.migrate.nacos.check.snapshot import NacosSnapshot, read_nacos
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
+from ssgovern.bridges.migrate.nacos.users.accounts import read_server
+from ssgovern.bridges.migrate.nacos.users.plan import plan_import
 from ssgovern.bridges.migrate.sides.side import OldRegistryError
-from ssgovern.bridges.migrate.users.plan import plan_import
-from ssgovern.bridges.migrate.users.reading import read_server
 from ssgovern.cli.output import counted
 from ssgovern.errors import SsGovernError
 from ssgovern.model.copies import origin_of
@@ -39,12 +39,12 @@ class NacosCheck:
     They raise OldRegistryError or SsGovernError if a side cannot be read at all.
     """
 
-    server: NacosServer
+    server: OldNacosClient
     credentials: str
     names: NacosNames
     progress: Callable[[str], None]
     report: CheckReport = field(default_factory=CheckReport)
-    _nacos: WholeNacos = field(init=False)
+    _nacos: NacosSnapshot = field(init=False)
     _checks_logins: bool = False
 
     async def read(self, cluster: ClusterClient | None) -> None:
@@ -116,16 +116,16 @@ class NacosCheck:
             report.add("difference", "user", f"user {user.name}", "it is not imported", remedy)
 
     async def compare(
-        self, cluster: ClusterClient, settle_s: float, our_port: NacosServer | None = None
+        self, cluster: ClusterClient, settle_s: float, our_port: OldNacosClient | None = None
     ) -> None:
         """Add the lasting differences between the sides. Call this right after `read`."""
 
-        async def compare(nacos: WholeNacos | None = None) -> list[Observation]:
+        async def compare(nacos: NacosSnapshot | None = None) -> list[Observation]:
             nacos = nacos or await read_nacos(self.server, cluster, self.names)
-            old, ours = await nacos_holdings.both_holdings(nacos, cluster, self.names)
-            found = list(differences("Nacos", old, ours, nacos_holdings.as_copied))
+            old, ours = await snapshot.both_holdings(nacos, cluster, self.names)
+            found = list(differences("Nacos", old, ours, snapshot.as_copied))
             if our_port is not None:
-                found += await nacos_holdings.answer_differences(nacos, self.server, our_port)
+                found += await snapshot.answer_differences(nacos, self.server, our_port)
             return found
 
         self.progress("comparing with ss-govern")
@@ -134,7 +134,7 @@ class NacosCheck:
         self.report.is_compared = True
 
 
-def _left_behind(nacos: WholeNacos, names: NacosNames) -> Iterator[Observation]:
+def _left_behind(nacos: NacosSnapshot, names: NacosNames) -> Iterator[Observation]:
     for each in (
         *left_behind.our_keys((it.key for it in nacos.services), names)[1],
         *left_behind.our_keys(nacos.items, names, are_items=True)[1],

@@ -11,8 +11,8 @@ from dataclasses import replace
 from ssgovern.bridges.migrate.copies import MARKS, SideInstance
 from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.bridges.migrate.nacos.left_behind import is_reserved
-from ssgovern.bridges.migrate.nacos.moves import Lifespan, PlacedInstance
-from ssgovern.bridges.migrate.nacos.their_side import as_placed, shown
+from ssgovern.bridges.migrate.nacos.switches import Lifespan, PlacedInstance
+from ssgovern.bridges.migrate.nacos.their_instances import as_placed, shown
 from ssgovern.bridges.migrate.sides.ours import OurSide
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.cli.doctor.visit import namespaces_of, stored_instances
@@ -32,7 +32,7 @@ _MARK_KEPT_MS = 60_000
 """As for an update through our Nacos port."""
 
 
-class WholeCluster(OurSide):
+class OurInstances(OurSide):
     """Lists our instances as Nacos's clients see them, and holds the copies of Nacos's."""
 
     traits = TargetTraits(ids_move=False)

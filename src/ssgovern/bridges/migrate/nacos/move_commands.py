@@ -8,10 +8,13 @@ from typing import Any, NamedTuple
 import click
 
 from ssgovern import limits
-from ssgovern.bridges.migrate.check.final import obstacles_to_finish
+from ssgovern.bridges.migrate.group_bridge import fail
 from ssgovern.bridges.migrate.nacos import ending
-from ssgovern.bridges.migrate.nacos.running import NacosMove, WholeOptions
-from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.nacos.bridge_tasks import MoveOptions, NacosMove
+from ssgovern.bridges.migrate.nacos.check.final import obstacles_to_finish
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
+from ssgovern.bridges.migrate.nacos.one_group import SILENCE_S_MAX
+from ssgovern.bridges.migrate.nacos.users.tokens import stop_issuing
 from ssgovern.bridges.migrate.options import (
     NACOS_DEFAULTS,
     check_bridge_name,
@@ -21,10 +24,7 @@ from ssgovern.bridges.migrate.options import (
     seconds_option,
 )
 from ssgovern.bridges.migrate.progress import BridgeProgress
-from ssgovern.bridges.migrate.running import fail
-from ssgovern.bridges.migrate.sides.nacos import SILENCE_S_MAX
 from ssgovern.bridges.migrate.sides.side import OldRegistryError
-from ssgovern.bridges.migrate.users.tokens import stop_issuing
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
@@ -44,7 +44,7 @@ _name_option = click.option(
 class _Opened(NamedTuple):
     move: NacosMove
     client: ClusterClient
-    server: NacosServer
+    server: OldNacosClient
     credentials: str
     progress: BridgeProgress
 
@@ -89,7 +89,7 @@ async def bridge(target: Target, /, url: str, *, remove_copies: bool, **given: A
       ss-govern migrate bridge http://nacos-1:8848,http://nacos-2:8848 --credentials-file nacos.txt
     """
     login = given.pop("credentials_file"), given.pop("old_ca")
-    options = WholeOptions(**given)
+    options = MoveOptions(**given)
     is_single = options.dry_run or remove_copies
     if is_single:
         options = options._replace(hold=0.0)
@@ -134,14 +134,14 @@ async def finish(
         return await _finish(opened)
 
     files = login["credentials_file"], login["old_ca"]
-    return await _run(target, url, files, WholeOptions(name), work, with_time=False)
+    return await _run(target, url, files, MoveOptions(name), work, with_time=False)
 
 
 async def _run(
     target: Target,
     url: str,
     files: tuple[str | None, str | None],
-    options: WholeOptions,
+    options: MoveOptions,
     work: Callable[[_Opened], Awaitable[int]],
     *,
     with_time: bool,
@@ -150,7 +150,7 @@ async def _run(
     if target.group:
         raise click.UsageError("this command covers all groups; leave --group out")
     http, credentials = open_old("Nacos", url, NACOS_DEFAULTS, target.timeout_s, *files)
-    server = NacosServer(http, credentials, {BRIDGE_HEADER: "1"})
+    server = OldNacosClient(http, credentials, {BRIDGE_HEADER: "1"})
     client = ClusterClient(lambda: connected(target, name="ss-govern migrate"))
     progress = BridgeProgress(as_json=target.json, with_time=with_time)
     move = NacosMove(target, client, server, options, progress)

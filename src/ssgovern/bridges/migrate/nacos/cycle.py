@@ -8,15 +8,15 @@ from collections.abc import Sequence
 from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection, SideLists, is_outage
 from ssgovern.bridges.migrate.copies import ServiceAddress, SideInstance
 from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, RemoveCopy
-from ssgovern.bridges.migrate.nacos.moves import (
+from ssgovern.bridges.migrate.nacos.our_instances import OurInstances
+from ssgovern.bridges.migrate.nacos.switches import (
     CarryChanges,
     HandOver,
     Lifespan,
-    Moves,
     PlacedInstance,
+    SwitchTracker,
 )
-from ssgovern.bridges.migrate.nacos.our_side import WholeCluster
-from ssgovern.bridges.migrate.nacos.their_side import WholeNacos, as_placed
+from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances, as_placed
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, RegistrySource, for_each
 
@@ -28,12 +28,12 @@ server would push each removal to all subscribers.
 """
 
 
-class WholeBridge(Bridge):
-    """A bridge whose mirrors see the lists as `Moves` has edited them."""
+class NacosCycle(Bridge):
+    """A bridge whose mirrors see the lists as `SwitchTracker` has edited them."""
 
     def __init__(
         self,
-        sides: tuple[WholeNacos, WholeCluster],
+        sides: tuple[TheirInstances, OurInstances],
         origins: tuple[str, str],
         wanted: NameFilter,
         progress: BridgeProgress,
@@ -48,7 +48,7 @@ class WholeBridge(Bridge):
             outward = Mirror(origins[1], nacos.traits, hold_s)
             self.directions.append(BridgeDirection(ours, nacos, outward))
         super().__init__(self.directions, wanted, progress, is_dry=is_dry)
-        self._moves = Moves(hold_s, writes_nacos=writes_nacos)
+        self._moves = SwitchTracker(hold_s, writes_nacos=writes_nacos)
         self._has_planned = False
         self._was_switching = False
         self.is_current = False

@@ -5,9 +5,9 @@ from __future__ import annotations
 import click
 
 from ssgovern.bridges.migrate.check.comparison import SETTLE_S
-from ssgovern.bridges.migrate.check.nacos import NacosCheck
 from ssgovern.bridges.migrate.check.report import applications_text, by_kind
-from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.nacos.check.steps import NacosCheck
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target
@@ -28,7 +28,7 @@ async def obstacles_to_finish(
     Raises OldRegistryError or SsGovernError if a side cannot be read.
     """
     names = NacosNames(target.namespace)
-    check = NacosCheck(NacosServer(http, credentials), credentials, names, show_progress)
+    check = NacosCheck(OldNacosClient(http, credentials), credentials, names, show_progress)
     cluster = ClusterClient(lambda: connected(target))
     try:
         await check.read(cluster)

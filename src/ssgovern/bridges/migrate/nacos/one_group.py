@@ -18,9 +18,9 @@ from dataclasses import replace
 from typing import Any, NamedTuple
 
 from ssgovern.bridges.migrate.copies import SideInstance, metadata_for_export
-from ssgovern.bridges.migrate.items import OldItem
+from ssgovern.bridges.migrate.item_steps import OldItem
 from ssgovern.bridges.migrate.mirror import TargetTraits
-from ssgovern.bridges.migrate.nacos.server import NacosServer
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
 from ssgovern.bridges.migrate.sides.http import OldAnswer, OldRegistryHttp
 from ssgovern.bridges.migrate.sides.shapes import (
     OUR_WEIGHT_OF_ONE,
@@ -107,7 +107,7 @@ class NacosSide:
         self._note = note
         self._ttl_ms = round(ttl_s * 1000)
         self._scope = scope
-        self._server = NacosServer(http, credentials)
+        self._server = OldNacosClient(http, credentials)
         self._known: dict[_NacosPlace, None] = {}
         """The instances seen so far. Nacos leaves disabled instances out of its lists, so a known
         instance that is missing from a list is looked up individually.

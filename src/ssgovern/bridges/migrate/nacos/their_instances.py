@@ -16,8 +16,9 @@ from dataclasses import replace
 from ssgovern.bridges.migrate.copies import ServiceAddress, SideInstance, metadata_for_export
 from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.bridges.migrate.nacos.left_behind import left_of_services, our_keys
-from ssgovern.bridges.migrate.nacos.moves import Lifespan, PlacedInstance
+from ssgovern.bridges.migrate.nacos.one_group import nacos_cluster
 from ssgovern.bridges.migrate.nacos.reader import NacosReader, service_names
+from ssgovern.bridges.migrate.nacos.switches import Lifespan, PlacedInstance
 from ssgovern.bridges.migrate.nacos.values import (
     LeftBehind,
     NacosHost,
@@ -26,7 +27,6 @@ from ssgovern.bridges.migrate.nacos.values import (
     NacosService,
 )
 from ssgovern.bridges.migrate.sides.http import OldAnswer
-from ssgovern.bridges.migrate.sides.nacos import nacos_cluster
 from ssgovern.bridges.migrate.sides.shapes import OUR_WEIGHT_OF_ONE, object_in
 from ssgovern.bridges.migrate.sides.side import NameFilter, lost_among
 from ssgovern.model import ServiceKey
@@ -50,7 +50,7 @@ def shown(place: ServiceKey) -> str:
     return "/".join(place)
 
 
-class WholeNacos:
+class TheirInstances:
     """All namespaces and groups of a Nacos, under our names."""
 
     title = "Nacos"

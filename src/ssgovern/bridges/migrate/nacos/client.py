@@ -17,7 +17,7 @@ _DENIED = (401, 403)
 _NO_ROUTE = (404, 405, 410, 501)
 
 
-class NacosServer:
+class OldNacosClient:
     """A Nacos 1, 2 or 3. Methods raise OldRegistryError, whose message holds no secret."""
 
     def __init__(
