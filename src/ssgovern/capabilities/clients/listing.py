@@ -8,11 +8,23 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from ssgovern.model import NodeId
-from ssgovern.sdk.client.operating.all_nodes import ask_each, ask_node
+from ssgovern.sdk.client.operating.all_nodes import (
+    ask_each,
+    ask_node,
+    ask_nodes,
+    known_live_nodes,
+    split_errors,
+)
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb.clients_pb2 import PortClient, PortClientsRequest, PortClientsResponse
+from ssgovern.wire.pb.clients_pb2 import (
+    LostConnectionsRequest,
+    LostConnectionsResponse,
+    PortClient,
+    PortClientsRequest,
+    PortClientsResponse,
+)
 
 NO_LOGIN, WEAK_PASSWORD, UNKNOWN_PASSWORD, NO_TLS = WEAKNESSES = (
     "no_login",
@@ -74,6 +86,20 @@ async def list_clients(cluster: ClusterClient, timeout_s: float) -> ClientListin
     pages = [page for each in answers.values() for page in each]
     incomplete = sorted({name for page in pages for name in page.incomplete})
     return ClientListing(grouped(e for page in pages for e in page.clients), failed, incomplete)
+
+
+async def lost_connections(cluster: ClusterClient, timeout_s: float = 2.0) -> set[str]:
+    """Return the ids of the Nacos connections that were cut together, and still hold instances.
+
+    A node that does not answer in time, or is too old for the request, adds none.
+    """
+    session, deadline = await cluster.session(), asyncio.get_running_loop().time() + timeout_s
+    kind, request = MessageType.CAPABILITY, request_to("clients", "lost", LostConnectionsRequest())
+    outcomes = await ask_nodes(
+        known_live_nodes(session),
+        lambda node: ask_node(session, node, kind, request, LostConnectionsResponse, deadline),
+    )
+    return {id_ for each in split_errors(outcomes)[0].values() for id_ in each.ids}
 
 
 def grouped(clients: Iterable[PortClient]) -> list[ClientGroup]:

@@ -7,12 +7,15 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Mapping
 from contextlib import asynccontextmanager
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 from ssgovern import limits
 from ssgovern.capabilities.clients import uses
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.wire.pb.clients_pb2 import (
+    LostConnectionsRequest,
+    LostConnectionsResponse,
     NamesRequest,
     PortClient,
     PortClientsRequest,
@@ -26,6 +29,8 @@ if TYPE_CHECKING:
     from ssgovern.server.service.registry import RegistryService
 
 _PAGE_BYTES = limits.FRAME_BODY_BYTES_MAX // 2
+_LOST_MAX = limits.FRAME_BODY_BYTES_MAX // 100
+"""So many ids fit into a frame."""
 
 
 class ClientsService:
@@ -80,6 +85,13 @@ def _list(call: NativeRequest[PortClientsRequest]) -> None:
         call.reply(service.page(call.request.after))
 
 
+def _lost(call: NativeRequest[LostConnectionsRequest]) -> None:
+    service: ClientsService = call.service
+    if call.try_admit():
+        ids = (each for port in service.ports.values() for each in port.clients.lost())
+        call.reply(LostConnectionsResponse(ids=islice(ids, _LOST_MAX)))
+
+
 def _uses(call: NativeRequest[UsesRequest]) -> None:
     if call.try_admit():
         call.reply(uses.uses(call, call.service.registry, call.service.ports))
@@ -92,6 +104,7 @@ def _names(call: NativeRequest[NamesRequest]) -> None:
 
 OPERATIONS: dict[str, NativeOperation[Any]] = {
     "list": NativeOperation(PortClientsRequest, _list, "admin"),
+    "lost": NativeOperation(LostConnectionsRequest, _lost, "admin"),
     # Either `read` or `config-read` shows something, and each name is checked.
     "uses": NativeOperation(UsesRequest, _uses, ""),
     "names": NativeOperation(NamesRequest, _names, ""),

@@ -71,6 +71,7 @@ class NacosHoldings:
         self._naming = parts.naming
         self._context = parts.context
         self._leases = ConnectionLeases(parts.context.instance_writer)
+        parts.context.clients.lost = self._leases.lost
         self._holders: dict[NacosSession, _Holder] = {}
         self._lost_at_s: deque[float] = deque()
 

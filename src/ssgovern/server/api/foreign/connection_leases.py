@@ -66,6 +66,13 @@ class ConnectionLeases:
         del self._connected[holder]
         self._leaving[holder] = self._loop.time() + grace_s, grace_s
 
+    def lost(self) -> Iterable[str]:
+        """If most connections have just ended, return the ids of those that hold instances."""
+        is_postponed = self._loop.time() < self._postponed_until_s
+        if not is_postponed and len(self._leaving) <= len(self._connected):
+            return ()
+        return (name.holder for each in self._leaving for name in islice(each.leases(), 1))
+
     def postpone_removals(self, seconds: float) -> None:
         """Let no grace period end within this time. The leases may still expire."""
         self._postponed_until_s = self._loop.time() + seconds

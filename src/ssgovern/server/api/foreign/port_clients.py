@@ -70,6 +70,8 @@ class PortClients:
         """A TCP port sets this to list the connections that watch topics."""
         self.subscribers: Callable[[], Iterable[PortReader]] = tuple
         """Like `watchers`, for a port that also lists these connections by topic itself."""
+        self.lost: Callable[[], Iterable[str]] = tuple
+        """The Nacos port sets this to list the ended connections that still hold instances."""
         self._now_s = now_s
         self._reads: OrderedDict[tuple[str, str, str], dict[ServiceKey, float]] = OrderedDict()
         """Until when each polling client is listed for each topic; least recent client first."""
