@@ -23,7 +23,7 @@ _OF_MIGRATE = {
     "check.command": "check.check_command",
     "check.access_log": "nacos.check.access_log",
     "check.nacos": "nacos.check.steps",
-    "check.final": "nacos.check.final",
+    "check.final": "nacos.check.steps",
     "check.nacos_clients": "nacos.check.client_survey",
     "check.nacos_holdings": "nacos.check.snapshot",
     "sides.nacos": "nacos.one_group",

@@ -57,12 +57,12 @@ def run_in_background(stack: ExitStack) -> Callable[[Coroutine[Any, Any, None]],
 
 
 class BalancedCompany:
-    """The company's programs, which know only the balancer at 127.0.0.1:8848."""
+    """The company's programs, which know only the balancer at 127.0.0.1."""
 
-    def __init__(self, company: Company, tokens: Mapping[str, str]) -> None:
+    def __init__(self, company: Company, tokens: Mapping[str, str], port: int = 8848) -> None:
         """`tokens` are those of each team's user. A login for each program would take minutes."""
         self._programs = company.programs
-        balancer = ServerProcess((), Place(Path(), [], []), {"nacos": 8848})
+        balancer = ServerProcess((), Place(Path(), [], []), {"nacos": port})
         self.fleet = Fleet(Installation(Path(), [balancer]))
         self.fleet.tickets = {each.number: tokens[each.service.team] for each in self._programs}
         self.fleet.unserved.add(self)
@@ -78,7 +78,10 @@ class BalancedCompany:
 class ListWatch:
     """Subscribes at one server, past the balancer, and notes the instances that its lists omit."""
 
-    def __init__(self, host: str, token: str, services: Iterable[Service]) -> None:
+    def __init__(
+        self, host: str, token: str, services: Iterable[Service], port: int = 8848
+    ) -> None:
+        self._grpc_port = port + 1000
         self._host, self._token, self._services = host, token, list(services)
         self.listed: dict[Service, set[str]] = {}
         """The addresses that callers get: those that are healthy and enabled."""
@@ -118,7 +121,7 @@ class ListWatch:
             # A node may move its clients to another node, but this one must stay.
             with suppress(*FAILURES):
                 _, connection = await asyncio.get_running_loop().create_connection(
-                    make, self._host, 9848
+                    make, self._host, self._grpc_port
                 )
                 with closing(connection):
                     await connection.check()

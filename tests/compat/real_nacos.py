@@ -1,4 +1,4 @@
-"""Starts a real Nacos server on free ports of 127.0.0.1, with or without authentication.
+"""Starts real Nacos servers on free ports of 127.0.0.1, with or without authentication.
 
 No package registry has the server, so `NACOS_JAR` names the `nacos-server.jar` of Nacos 2, and
 `NACOS3_JAR` that of Nacos 3. A test that needs a missing one is skipped.
@@ -7,18 +7,23 @@ No package registry has the server, so `NACOS_JAR` names the `nacos-server.jar` 
 from __future__ import annotations
 
 import base64
+import io
 import os
+import re
 import secrets
 import shlex
 import time
+import zipfile
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
 import httpx
 import pytest
 from programs import Program
+from support.databases import mariadb
 from support.hosts import Hosts
 from support.ports import free_port, is_unused
 from support.waiting import wait_until
@@ -40,6 +45,7 @@ class RealNacos:
     """The value of `nacos.core.auth.plugin.nacos.token.secret.key`."""
     http: httpx.Client
     """Sends paths such as `/v1/cs/configs`, as the administrator if the server has one."""
+    program: Program
 
     @property
     def url(self) -> str:
@@ -58,16 +64,16 @@ def real_nacos(
     auth: bool = False,
     settings: Mapping[str, str] | None = None,
     machine: tuple[Hosts, int] | None = None,
+    port: int = 0,
+    heap_mb: int = 1500,
 ) -> Iterator[RealNacos]:
     """Run Nacos with its data in `place`. `settings` override Nacos's properties.
 
     With `auth`, clients must log in. Nacos 3 has its administrator even without `auth`, because
     its admin routes need a login by default. On a `machine` of its own, it has its usual ports.
     """
-    variable = "NACOS_JAR" if major == 2 else "NACOS3_JAR"
-    if not (jar := os.environ.get(variable)):
-        pytest.skip(f"no jar of a real Nacos server: set {variable}")
-    host, port, launcher = "127.0.0.1", _free_ports(), tuple[str, ...]()
+    jar = _jar_of(major)
+    host, port, launcher = "127.0.0.1", port or _free_ports(), tuple[str, ...]()
     if machine is not None:
         host, port, launcher = machine[0].address(machine[1]), 8848, machine[0].launcher(machine[1])
     home = place / f"nacos-{major}"
@@ -92,7 +98,7 @@ def real_nacos(
         key: base64.b64encode(secrets.token_hex(24).encode()).decode(),
         **(settings or {}),
     }
-    argv = [*launcher, "java", "-Xmx1500m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
+    argv = [*launcher, "java", f"-Xmx{heap_mb}m", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC"]
     argv += [f"--add-opens=java.base/{each}=ALL-UNNAMED" for each in _OPENED]
     argv += [f"-D{name}={value}" for name, value in properties.items()]
     argv += ["-jar", str(Path(jar).resolve())]
@@ -112,9 +118,55 @@ def real_nacos(
         with httpx.Client(base_url=url, trust_env=False, timeout=60) as http:
             if auth or major > 2:
                 _log_in(http, "/v1/auth/users" if major == 2 else "/v3/auth/user")
-            yield RealNacos(host, port, major, home, properties[key], http)
+            yield RealNacos(host, port, major, home, properties[key], http, program)
     finally:
         program.kill()
+
+
+@contextmanager
+def real_cluster(place: Path, major: int, settings: Mapping[str, str]) -> Iterator[list[RealNacos]]:
+    """Run three servers with logins, on one MariaDB."""
+    ports, schema = [_free_ports() for _ in range(3)], _schema_in(_jar_of(major))
+    with mariadb() as database, ExitStack() as stack, ThreadPoolExecutor() as pool:
+        database.run(*schema)
+        shared = {
+            "nacos.standalone": "false",
+            "nacos.core.member.lookup.type": "file",
+            "nacos.member.list": ",".join(f"127.0.0.1:{each}" for each in ports),
+            # Without a list of members, Nacos would ask a public host for one.
+            "address.server.domain": "127.0.0.1",
+            "spring.sql.init.platform": "mysql",
+            "db.num": "1",
+            "db.url.0": f"jdbc:mysql://127.0.0.1:{database.port}/test?useSSL=false",
+            "db.user.0": "root",
+            "db.password.0": "any",
+            "nacos.core.auth.caching.enabled": "true",
+            "nacos.core.auth.server.identity.value": secrets.token_hex(8),
+            "nacos.core.auth.plugin.nacos.token.secret.key": secrets.token_hex(32),
+            **settings,
+        }
+
+        def start(port: int) -> RealNacos:
+            (folder := place / str(port)).joinpath(f"nacos-{major}/conf").mkdir(parents=True)
+            server = real_nacos(folder, major, auth=True, settings=shared, port=port, heap_mb=512)
+            return stack.enter_context(server)
+
+        yield list(pool.map(start, ports))
+
+
+def _jar_of(major: int) -> str:
+    variable = "NACOS_JAR" if major == 2 else "NACOS3_JAR"
+    if not (jar := os.environ.get(variable)):
+        pytest.skip(f"no jar of a real Nacos server: set {variable}")
+    return jar
+
+
+def _schema_in(jar: str) -> list[str]:
+    with zipfile.ZipFile(jar) as outer:
+        name = next(each for each in outer.namelist() if re.search(r"/nacos-config-\d", each))
+        with zipfile.ZipFile(io.BytesIO(outer.read(name))) as inner:
+            script = inner.read("META-INF/mysql-schema.sql").decode()
+    return re.findall(r"(?ms)^(?:CREATE|INSERT) .*?;\s*$", script)
 
 
 def _free_ports() -> int:

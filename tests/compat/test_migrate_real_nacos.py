@@ -51,6 +51,16 @@ def test_the_bridge(move: Move, scenario: Callable[[Move], None]) -> None:
     scenario(move)
 
 
+def test_the_tenant_public_is_carried(move: Move) -> None:
+    """Up to 2.5.0, Nacos keeps it apart from the default tenant."""
+    move.old.namespace = move.new.namespace = "public"
+    move.old.publish("mapping", "orders")
+    with move.bridge():
+        move.until(lambda: move.new.content("mapping"), "orders")
+        move.new.publish("mapping", "search")
+        move.says("~ in Nacos: config default/SHOP/mapping")
+
+
 def test_many_namespaces_do_not_overflow_nacoss_queue_of_listings(move: Move) -> None:
     """This comes last, because its namespaces would slow the other tests' bridges down."""
     namespaces = [f"{move.namespace}-{number}" for number in range(40)]
@@ -62,6 +72,7 @@ def test_many_namespaces_do_not_overflow_nacoss_queue_of_listings(move: Move) ->
         http = OldRegistryHttp("Nacos", parse_servers(move.url, 0, ""), 60, None)
         reader = NacosReader(OldNacosClient(http, "nacos:nacos"))
         try:
+            await reader.client.connect()
             for _ in range(10):
                 assert {key.namespace for key in await reader.items(namespaces)} == {*namespaces}
         finally:

@@ -30,15 +30,15 @@ class NewCluster:
         assert done.returncode == 0, done.stderr
         self._ca, self._token = place / "operator/ca.pem", place / "operator/admin.token"
         self.http = httpx.Client(trust_env=False, verify=False, timeout=60)
-
-    def run(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
-        """Run a command as the admin."""
-        operator = {
+        self.operator = {
             "SS_GOVERN_SERVER": ",".join(self._addresses),
             "SS_GOVERN_TLS_CA": str(self._ca),
             "SS_GOVERN_TOKEN_FILE": str(self._token),
         }
-        return run_forked(*arguments, env={**os.environ, **operator, **variables})
+
+    def run(self, *arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+        """Run a command as the admin."""
+        return run_forked(*arguments, env={**os.environ, **self.operator, **variables})
 
     def stop_issuing(self) -> None:
         """Do what `migrate finish` does to the tokens."""

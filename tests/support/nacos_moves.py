@@ -322,6 +322,7 @@ def refuse_stale_writes(move: Move) -> None:
         items = TheirItems(TheirInstances(reader, NacosNames("default"), 120))
         key = ServiceKey(move.namespace, GROUP, "raced")
         try:
+            await reader.client.connect()
             for content in ("created", "changed"):
                 seen = await items.read(key)
                 move.old.publish("raced", content)
@@ -401,6 +402,38 @@ def carry_operators_changes(move: Move) -> None:
         new.instance("PUT", "orders", 8001, enabled=True)
         new.instance("PUT", "orders", 8002, weight=2, metadata={"lane": "green"})
         move.until(lambda: shown(old), [(8001, 1.0, "blue", True), (8002, 2.0, "green", True)])
+
+
+def report_undone_changes(move: Move) -> None:
+    """A colleague's change of a copy in Nacos is undone, and the output and `doctor` say so."""
+    old, new = move.old, move.new
+    for port in (8001, 8002):
+        new.instance("POST", "orders", port)
+    with move.bridge():
+        move.until(lambda: len(old.hosts("orders")), 2)
+        move.says(f"{HOST}:8001 (up), because ss-govern lists it so")
+        move.settles()
+        old.instance("PUT", "orders", 8001, enabled=False)
+        old.instance("DELETE", "orders", 8002)
+        move.says("because the copy was taken offline in Nacos")
+        for text in ("8001 was taken offline", "8002 was deregistered"):
+            move.until(lambda: text in " ".join(move.run("doctor").stdout.split()), wanted=True)  # noqa: B023
+        move.until(lambda: len(old.hosts("orders")), 2)
+
+
+def carry_uncreated_namespaces(move: Move) -> None:
+    """Regression: items, and in Nacos 3 also services, stayed behind if nobody created theirs."""
+    old, new = (
+        NacosUser(it.http, f"{move.namespace}-items", is_v3=it.is_v3) for it in (move.old, move.new)
+    )
+    old.publish("mapping", "orders")
+    move.old.namespace = move.new.namespace = f"{move.namespace}-services"
+    with move.bridge():
+        move.until(lambda: new.content("mapping"), "orders")
+        move.old.instance("POST", "orders", 8001)
+        move.until(lambda: move.new.ports("orders"), [(8001, True)])
+        new.publish("mapping", "search")
+        move.until(lambda: old.content("mapping"), "search")
 
 
 def free_clients_of_marks(move: Move) -> None:
@@ -517,5 +550,7 @@ SCENARIOS = (
     refuse_stale_writes,
     guard_secrets_and_approvals,
     carry_operators_changes,
+    report_undone_changes,
     free_clients_of_marks,
+    carry_uncreated_namespaces,
 )

@@ -26,6 +26,7 @@ class SmallNacos:
 
     def __init__(self) -> None:
         self.port = 0
+        self.version, self.context_path = "2.2.3", "/nacos"
         self.is_down = False
         self.requests = Counter[str]()
         self.namespaces: dict[str, tuple[str, str]] = {}
@@ -41,6 +42,8 @@ class SmallNacos:
             return 503, "down"
         if not path.startswith("/v1/"):
             return 404, "no such route"
+        if path == "/v1/console/server/state":
+            return 200, {"version": self.version}
         if path == "/v1/auth/login":
             is_known = (fields["username"], fields["password"]) == ("nacos", "nacos")
             return (200, {"accessToken": _TOKEN}) if is_known else (403, "user not found!")
@@ -145,7 +148,11 @@ class SmallNacos:
             }
         elif "search" in fields:
             size, names = int(fields["pageSize"]), ("group", "dataId", "content", "appName")
-            rows = [{n: it.get(n) for n in names} for k, it in store.items() if k[0] == key[0]]
+            rows = [
+                {"tenant": k[0]} | {n: it.get(n) for n in names}
+                for k, it in store.items()
+                if k[0] == key[0] or (key[0], fields["search"]) == ("*", "blur")
+            ]
             return 200, {"pageItems": rows[(int(fields["pageNo"]) - 1) * size :][:size]}
         else:
             found = store.get(key)
@@ -160,7 +167,7 @@ def small_nacos() -> Iterator[SmallNacos]:
     class Handler(BaseHTTPRequestHandler):
         def respond(self) -> None:
             body = self.rfile.read(int(self.headers.get("content-length", 0))).decode()
-            path, _, query = self.path.removeprefix("/nacos").partition("?")
+            path, _, query = self.path.removeprefix(nacos.context_path).partition("?")
             fields = dict(parse_qsl(f"{query}&{body}", keep_blank_values=True))
             headers = {name.lower(): value for name, value in self.headers.items()}
             with lock:

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
@@ -25,9 +27,12 @@ from support.planted import (
 from support.ports import free_port
 from support.processes import NodeProcess
 
-from ssgovern.bridges.migrate.nacos.check.final import obstacles_to_finish
+import ssgovern
+from ssgovern.bridges.migrate.nacos.check.steps import NacosCheck
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
-from ssgovern.cli.options import Target
+from ssgovern.protocols.nacos.names import NacosNames
+from ssgovern.server.api.cluster_client import ClusterClient
 
 pytestmark = pytest.mark.slow
 
@@ -60,11 +65,13 @@ def old() -> Iterator[ListingNacos]:
 
 def obstacles(old: ListingNacos, ours: OurNode) -> str:
     async def ask() -> list[str]:
-        target = Target(ours.process.address, "default", None, 30.0, json=False, debug=False)
+        cluster = ClusterClient(lambda: ssgovern.connect(ours.process.address))
         http = OldRegistryHttp("Nacos", parse_servers(old.url, 0, ""), 30.0, None)
         try:
-            return await obstacles_to_finish(target, http, "", settle_s=0)
+            check = NacosCheck(OldNacosClient(http, ""), NacosNames("default"), cluster, settle_s=0)
+            return await check.obstacles_to_finish(print)
         finally:
+            await cluster.close()
             await http.close()
 
     return "\n".join(asyncio.run(ask()))
@@ -105,6 +112,47 @@ def test_equal_sides_may_finish_once_no_client_is_left(old: ListingNacos, ours: 
         old.fixed[path] = before
     old.data.instances["same"]["ephemeral"] = "true"
     assert "clients (same)" in obstacles(old, ours)
+
+
+def test_a_difference_at_only_one_server_is_found(old: ListingNacos, ours: OurNode) -> None:
+    """Regression: the check read only the first server, and passed."""
+    fill(ours.http, equal_data(), old.server_port)
+    with listing_nacos(equal_data()) as other:
+        other.server_port = old.server_port
+        other.fixed["/v1/core/cluster/self"] = {"address": "b:8848"}
+        other.data.instances["weight"]["weight"] = "2"
+        other.data.items["same"] = other.data.items["same"] | {"content": "stale"}
+        _, report = checked(f"{old.url},{other.url}", "-s", ours.process.address)
+    assert found_in(report, "difference") == {
+        ("instance-weight", "weight"),
+        ("item-cache", "same"),
+    }
+    assert str(report).count(f"(compared with {other.url.split('/')[2]})") == 2
+
+
+def test_finish_sees_a_gateway_that_polls(old: ListingNacos, ours: OurNode, tmp_path: Path) -> None:
+    """Regression: it emptied that gateway's list. Old logs stop it, and without logs it warns."""
+    fill(ours.http, equal_data(), old.server_port)
+    (logs := tmp_path / "logs/nacos-1").mkdir(parents=True)
+    finish = "migrate", "finish", old.url, "-s", ours.process.address, "--dry-run"
+    for age_s, reason in ((0, "still has clients (10.0.0.7)"), (3600, "give fresh logs")):
+        at = time.strftime("%d/%b/%Y:%H:%M:%S +0000", time.gmtime(time.time() - age_s))
+        line = f'10.0.0.7 - - [{at}] "GET /nacos/v1/ns/instance/list HTTP/1.1" 200 5 1 lua -'
+        (logs / "access_log.log").write_text(line)
+        done = run_forked(*finish, "--access-log", str(logs.parent))
+        assert (done.returncode, reason in done.stderr) == (1, True), done
+    done = run_forked(*finish)
+    assert (done.returncode, "not seen: clients that poll" in done.stderr) == (0, True), done
+
+
+def test_metadata_that_a_copy_would_push_over_nacoss_limit_is_named(old: ListingNacos) -> None:
+    """Regression: such an instance got no copy after the switch, without an earlier warning."""
+    old.fixed["/v1/console/server/state"] = {"version": "2.3.0"}
+    old.data.instances["big"] = old.data.instances["same"] | {
+        "metadata": json.dumps({"a": "b" * 958})
+    }
+    named = found_in(checked(old.url)[1], "change")
+    assert [name for code, name in named if code == "metadata-size"] == ["big"]
 
 
 @pytest.mark.long

@@ -186,7 +186,7 @@ def test_a_copy_follows_its_original_after_an_operator_replaced_its_metadata(
             assert outward.plan(listed, [], 0) == []
             [change] = inward.plan([second], listed, 0)
             assert isinstance(change, PutCopy)
-            await side.put(*change)
+            await side.put(change.copy, change.previous)
             assert inward.plan([second], await side.read(wanted), 0) == []
         finally:
             await cluster_client.close()

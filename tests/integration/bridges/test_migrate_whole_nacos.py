@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, ExitStack
 from pathlib import Path
 
 import pytest
 from support import nacos_moves
 from support.alarm_receivers import receiving
+from support.nacos_clients import connected
 from support.nacos_moves import GROUP, HOST, Move
 from support.ports import free_port
 from support.small_nacos import SmallNacos, small_nacos
-from support.waiting import wait_until
+from support.waiting import until, wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.long]
 
@@ -119,10 +121,10 @@ def test_finish_can_be_forced_without_nacos(move: Move, nacos: SmallNacos) -> No
     move.until(lambda: move.new.ports("db") + move.new.ports("orders"), [(move.node.port, False)])
 
 
-def test_a_notice_tells_of_a_conflict_and_of_a_killed_bridge(
+def test_notices_tell_of_a_conflict_a_failing_switch_back_and_a_killed_bridge(
     nacos: SmallNacos, tmp_path: Path
 ) -> None:
-    """The cluster sends both by itself, without a collector."""
+    """The cluster sends them by itself, without a collector."""
     with ExitStack() as stack:
         hook, file = stack.enter_context(receiving()), tmp_path / "receivers.toml"
         file.write_text(
@@ -139,7 +141,24 @@ def test_a_notice_tells_of_a_conflict_and_of_a_killed_bridge(
         move.new.publish("a", "ours")
         with move.bridge():
             until_heard("SHOP/a has changed on both sides")
+            names = [f"s{number}" for number in range(12)]
+            asyncio.run(_register_and_cut(move, names))
+            until_heard("the switch back to Nacos is failing: 12 instances")
+            assert [len(move.new.hosts(each)) for each in names] == [1] * 12
+            refused = move.run("migrate", "finish", move.url)
+            assert "cannot finish: 12 instances are on neither side" in refused.stderr, refused
         until_heard("WARNING: the bridge to Nacos has stopped")
+
+
+async def _register_and_cut(move: Move, services: list[str]) -> None:
+    async with AsyncExitStack() as stack:
+        for port, service in enumerate(services, 8000):
+            client = await stack.enter_async_context(connected(move.our_port, token=move.token))
+            names = {"namespace": move.namespace, "groupName": GROUP, "serviceName": service}
+            instance = {"ip": HOST, "port": port}
+            await client.ok("InstanceRequest", type="registerInstance", instance=instance, **names)
+    # gRPC ends its streams in tasks of its own.
+    await until(lambda: len(asyncio.all_tasks()) == 1)
 
 
 def test_a_name_flows_both_ways_and_keeps_the_mark(move: Move, nacos: SmallNacos) -> None:
@@ -159,3 +178,40 @@ def test_a_name_flows_both_ways_and_keeps_the_mark(move: Move, nacos: SmallNacos
         move.until(lambda: ["other", id_, "-"] in listed(), wanted=True)
         assert move.run("config", "get", "a", "-n", id_).stdout == "1"
         assert f"{id_} is the id of one namespace" in " ".join(move.run("doctor").stdout.split())
+
+
+def test_the_tenant_public_is_carried_or_named(move: Move, nacos: SmallNacos) -> None:
+    """Regression: Nacos keeps it apart from the default tenant, and the bridge read only that."""
+    move.new.namespace = ""
+    for tenant, name in (("", "both"), ("public", "both"), ("public", "mapping")):
+        move.old.namespace = tenant
+        move.old.publish(name, f"in '{tenant}'")
+    nacos.version = "2.5.1"
+    named = move.run("migrate", "bridge", move.url, "--dry-run").stderr
+    assert "tenant:public/SHOP/mapping: this Nacos no longer serves its tenant" in named
+    nacos.version = "2.5.0"
+    with move.bridge():
+        move.until(lambda: [*map(move.new.content, ("both", "mapping"))], ["in ''", "in 'public'"])
+        move.says("tenant:public/SHOP/both: it has the same name in ss-govern as public/SHOP/both")
+        move.new.publish("mapping", "ours")
+        move.until(lambda: move.old.content("mapping"), "ours")
+
+
+def test_nacos_1_is_refused_before_any_write(move: Move, nacos: SmallNacos) -> None:
+    """Regression: an update replaces the whole instance there, which dropped its metadata."""
+    nacos.version = "1.4.8"
+    move.new.instance("POST", "orders", 8001)
+    for command in ("check", "bridge", "finish"):
+        done = move.run("migrate", command, move.url)
+        assert (done.returncode, "this is Nacos 1.4.8" in done.stderr) == (1, True), done
+    assert not nacos.hosts
+    assert move.run("migrate", "bridge", move.url, "--remove-copies").returncode == 0
+
+
+def test_a_bare_slash_finds_nacos_at_either_context_path(move: Move, nacos: SmallNacos) -> None:
+    """Regression: a Nacos at `/` could not be named."""
+    move.old.publish("a", "1")
+    for path in ("/nacos", ""):
+        nacos.context_path = path
+        done = move.run("migrate", "bridge", move.url.removesuffix("nacos"), "--dry-run")
+        assert "SHOP/a" in done.stdout, done

@@ -145,9 +145,10 @@ class ImportMirror(Mirror):
         source: Sequence[SideInstance] | None,
         target: Sequence[SideInstance] | None,
         now_s: float,
+        **options: bool,
     ) -> list[CopyChange]:
         """Return the changes that are due."""
-        return [each for each in super().plan(source, target, now_s) if self._is_due(each)]
+        return list(filter(self._is_due, super().plan(source, target, now_s, **options)))
 
     def _is_due(self, change: CopyChange) -> bool:
         if isinstance(change, PutCopy):

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import NamedTuple, NoReturn, TypeAlias
+from functools import partial
+from typing import NamedTuple, NoReturn
 
 from ssgovern.bridges.migrate.copies import ServiceAddress, SideInstance
 from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, PutCopy
@@ -23,9 +24,6 @@ from ssgovern.bridges.migrate.sides.side import (
 from ssgovern.cli.output import counted
 from ssgovern.errors import PermissionDeniedError, Retry, SsGovernError
 from ssgovern.runtime.tasks import TaskGroup
-
-SideLists: TypeAlias = dict[RegistrySource, Sequence[SideInstance] | None]
-"""Each side's instances; None if it could not be read."""
 
 
 class BridgeDirection(NamedTuple):
@@ -54,26 +52,22 @@ class Bridge:
         *,
         is_dry: bool = False,
     ) -> None:
-        self._directions = directions
+        self.directions = directions
         self._wanted = wanted
         self._progress = progress
         self._is_dry = is_dry
-        self._sides = (directions[0].source, directions[0].target)
-        self._is_in_step = False
-        self._refused: set[tuple[str, ServiceAddress]] = set()
-        """The copies that a target has rejected, each with the title of that target."""
-
-    @property
-    def is_in_step(self) -> bool:
+        self._sides = (directions[0].target, directions[0].source)
+        self.is_in_step = False
         """Whether the latest step read both registries and wrote every change."""
-        return self._is_in_step
+        self.refused: set[tuple[str, ServiceAddress]] = set()
+        """The copies that a target has rejected, each with the title of that target."""
 
     def summary(self) -> str:
         """Describe the copies that the bridge keeps."""
         return ", ".join(
             f"{counted(len(each.mirror.copies), 'instance')} of {each.source.title} "
             f"copied to {each.target.title}"
-            for each in self._directions
+            for each in self.directions
         )
 
     async def step(self, *, must_read: bool = False, is_first: bool = False) -> None:
@@ -82,28 +76,25 @@ class Bridge:
         If a registry cannot be read, the error is normally only reported. If `must_read` is set,
         the error is raised. If `is_first` is set, the error is raised unless it is an outage.
         """
-        lists = await self._read_both(must_read=must_read, is_first=is_first)
-        self._is_in_step = None not in lists.values()
+        read = partial(self.read, must_read=must_read, is_first=is_first)
+        # With one direction, read the target first. A list of the source that is older than the
+        # target's would make this bridge undo what a second bridge has just written.
+        listed = await for_each(self._sides, read, at_once=len(self.directions))
+        lists = dict(zip(self._sides, listed, strict=True))
+        self.is_in_step = has_read = None not in listed
         now_s = asyncio.get_running_loop().time()
-        sources, targets = await self._edited(lists, now_s)
         async with TaskGroup() as tasks:
-            for each in self._directions:
-                changes = each.mirror.plan(sources[each.source], targets[each.target], now_s)
-                self._report_held(each)
-                if self._is_in_step:
-                    self._forget_refusals(each.target, changes)
-                tasks.create_task(self._apply(each, changes))
-
-    async def _edited(self, lists: SideLists, _now_s: float, /) -> tuple[SideLists, SideLists]:
-        """Return the lists that the mirrors are to see as their sources, and as their targets."""
-        return lists, lists
+            for each in self.directions:
+                changes = each.mirror.plan(lists[each.source], lists[each.target], now_s)
+                tasks.create_task(self.write(each, changes))
+                self.report(each, changes if has_read else None)
 
     async def remove_copies(self) -> None:
         """Remove the copies from the targets. This works even if the sources are down."""
-        for each in self._directions:
+        for each in self.directions:
             listed = await each.target.read(self._wanted)
             changes = each.mirror.plan([], listed, asyncio.get_running_loop().time())
-            await self._apply(each, changes, "as requested")
+            await self.write(each, changes, "as requested")
 
     async def renew(self, direction: BridgeDirection) -> None:
         """Renew the copies in one registry."""
@@ -129,31 +120,28 @@ class Bridge:
             # copies that are about to expire.
             await asyncio.sleep(every_s if has_copies else min(every_s, 0.2))
 
-    async def _read_both(self, *, must_read: bool, is_first: bool) -> SideLists:
-        async def read(side: RegistrySource) -> list[SideInstance] | None:
-            try:
-                listed = await side.read(self._wanted)
-            except FAILURES as error:
-                if must_read or (is_first and not is_outage(error)):
-                    raise
-                text = f"cannot read {side.title}, so its copies stay as they are: {error}"
-                self._progress.problem(("read", side.title), text)
-                return None
-            self._progress.solved(("read", side.title), f"{side.title} answers again")
-            for each in self._directions:
-                if each.target is side:
-                    each.mirror.on_listed(listed, asyncio.get_running_loop().time())
-            return listed
+    async def read(
+        self, side: RegistrySource, *, must_read: bool = False, is_first: bool = False
+    ) -> list[SideInstance] | None:
+        """Return one side's instances; None if they cannot be read. See `step` for the options."""
+        try:
+            listed = await side.read(self._wanted)
+        except FAILURES as error:
+            if must_read or (is_first and not is_outage(error)):
+                raise
+            text = f"cannot read {side.title}, so its copies stay as they are: {error}"
+            self._progress.problem(("read", side.title), text)
+            return None
+        self._progress.solved(("read", side.title), f"{side.title} answers again")
+        for each in self.directions:
+            if each.target is side:
+                each.mirror.on_listed(listed, asyncio.get_running_loop().time())
+        return listed
 
-        if len(self._directions) == 1:
-            # Read the target first. A list of the source that is older than the target's would
-            # make this bridge undo what a second bridge has just written.
-            return {side: await read(side) for side in reversed(self._sides)}
-        return dict(zip(self._sides, await for_each(self._sides, read), strict=True))
-
-    async def _apply(
+    async def write(
         self, direction: BridgeDirection, changes: Sequence[CopyChange], why_removed: str = ""
-    ) -> None:
+    ) -> bool:
+        """Apply and print changes. Return whether the target answered; it may reject some."""
         _, target, mirror = direction
 
         async def apply_one(change: CopyChange) -> None:
@@ -163,12 +151,12 @@ class Bridge:
                 if not self._is_dry and not await _write(target, change):
                     return
             except FAILURES as error:
-                self._is_in_step = False
+                self.is_in_step = False
                 if is_outage(error):
                     raise
                 text = f"cannot write {copy.service} {copy.instance.address} to {target.title}"
                 self._progress.problem(subject, f"{text}: {_explained(error)}")
-                self._refused.add(subject)
+                self.refused.add(subject)
                 return
             mirror.on_applied(change, asyncio.get_running_loop().time())
             self._progress.solved(subject)
@@ -179,19 +167,18 @@ class Bridge:
         except FAILURES as error:
             text = f"cannot write to {target.title}: {error}"
             self._progress.problem(("write", target.title), text)
-        else:
-            self._progress.solved(("write", target.title))
+            return False
+        self._progress.solved(("write", target.title))
+        return True
 
-    def _forget_refusals(self, target: RegistrySide, changes: Sequence[CopyChange]) -> None:
-        """End the problems of rejected copies that are no longer wanted."""
-        wanted = {each.copy.key for each in changes}
-        for subject in [it for it in self._refused if it[0] == target.title]:
-            if subject[1] not in wanted:
-                self._refused.remove(subject)
-                self._progress.solved(subject)
-
-    def _report_held(self, direction: BridgeDirection) -> None:
+    def report(self, direction: BridgeDirection, changes: Sequence[CopyChange] | None) -> None:
+        """Update the problems of held and rejected copies. Pass None if a side was not read."""
         source, target, mirror = direction
+        if changes is not None:
+            wanted = {(target.title, each.copy.key) for each in changes}
+            for subject in [it for it in self.refused - wanted if it[0] == target.title]:
+                self.refused.remove(subject)
+                self._progress.solved(subject)
         if not mirror.held:
             self._progress.solved(("held", target.title))
             return

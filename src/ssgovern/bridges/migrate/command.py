@@ -13,11 +13,13 @@ from ssgovern import limits
 from ssgovern.bridges.migrate.check.check_command import check
 from ssgovern.bridges.migrate.group_bridge import BridgeOptions, OldRegistryLink, run_bridge
 from ssgovern.bridges.migrate.nacos.move_commands import bridge, finish
-from ssgovern.bridges.migrate.nacos.one_group import SILENCE_S_MAX, NacosScope, NacosSide
+from ssgovern.bridges.migrate.nacos.one_group import NacosScope, NacosSide
+from ssgovern.bridges.migrate.nacos.translation import SILENCE_S_MAX
 from ssgovern.bridges.migrate.nacos.users.import_command import import_users
 from ssgovern.bridges.migrate.options import (
     check_bridge_name,
     login_options,
+    name_option,
     open_old,
     patterns_option,
     seconds_option,
@@ -54,11 +56,7 @@ def _bridge_options(function: F) -> F:
         seconds_option(
             "--hold", 90.0, 0, 86_400, "Delay of removals after an outage or a mass loss."
         ),
-        click.option(
-            "--name",
-            default="",
-            help="Bridges with the same name share their copies.  [default: from the URL]",
-        ),
+        name_option,
         login_options,
     ]
     for declare in reversed(declared):

@@ -1,4 +1,4 @@
-"""Assembles a bridge from its options, and runs it once or until it is stopped."""
+"""Assembles the bridge of a `from-` command, and runs it once or until it is stopped."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from ssgovern.bridges.migrate.sides.consul import ConsulSide
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp
 from ssgovern.bridges.migrate.sides.ours import OurSide
 from ssgovern.bridges.migrate.sides.side import (
-    FAILURES,
     NameFilter,
     OldItemSource,
     OldRegistryDownError,
     OldRegistryError,
     RegistrySide,
+    unwrapped,
 )
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK, EXIT_UNREACHABLE
@@ -35,6 +35,8 @@ from ssgovern.model import check_name
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.cluster_client import ClusterClient
 
+_OtherStep = tuple[Callable[[], Awaitable[object]], float]
+"""A comparison of items or locks, and the pause between its runs."""
 _RENEWAL_S_MAX = 15.0
 _ITEM_INTERVALS = 3
 """The bridge reads configuration items only once in this many intervals.
@@ -114,17 +116,17 @@ async def run_bridge(
     )
     try:
         configuration = (await cluster_client.registry(namespace)).configuration
-        copier = None
+        others: list[_OtherStep] = []
         if old_items is not None and options.items:
             wanted = NameFilter(options.items)
             copier = ItemCopier(
                 old_items, configuration, end.origin, wanted, progress, is_dry=options.dry_run
             )
-        locks = None
+            others.append((copier.step, _ITEM_INTERVALS * options.interval))
         if isinstance(old, ConsulSide) and not options.remove_copies:
-            locks = LockComparison(old, configuration, progress)
+            others.append((LockComparison(old, configuration, progress).step, options.interval))
         if options.is_single:
-            code = await _run_once(bridge, directions, copier, locks, options, progress)
+            code = await _run_once(bridge, others, options, progress)
             if end.warning and options.dry_run:
                 progress.note(end.warning)
             return code
@@ -134,20 +136,14 @@ async def run_bridge(
         )
         if end.warning:
             progress.note(end.warning)
-        if old_items is not None and copier is None:
+        if old_items is not None and not options.items:
             progress.note("configuration is not copied; --config '*' copies all of it")
-        await until_stopped(
-            _run_until_cancelled(bridge, directions, copier, locks, options, progress)
-        )
+        await until_stopped(_run_until_cancelled(bridge, others, options, progress))
         progress.note(
             f"stopped; the copies expire in {options.ttl:g} s unless a bridge runs, and"
             " --remove-copies removes them now"
         )
         return EXIT_OK
-    except ExceptionGroup as failures:
-        if failures.split(BrokenPipeError)[1] is None:
-            raise BrokenPipeError from None
-        raise
     except OldRegistryError as error:
         return fail(error, as_json=target.json)
     finally:
@@ -156,22 +152,16 @@ async def run_bridge(
 
 
 async def _run_once(
-    bridge: Bridge,
-    directions: list[BridgeDirection],
-    copier: ItemCopier | None,
-    locks: LockComparison | None,
-    options: BridgeOptions,
-    progress: BridgeProgress,
+    bridge: Bridge, others: list[_OtherStep], options: BridgeOptions, progress: BridgeProgress
 ) -> int:
-    await (bridge.remove_copies() if options.remove_copies else bridge.step(must_read=True))
-    for each in () if options.dry_run else directions:
-        await bridge.renew(each)
-    if copier is not None:
-        await copier.step()
-    if locks is not None:
-        await locks.step()
+    with unwrapped():
+        await (bridge.remove_copies() if options.remove_copies else bridge.step(must_read=True))
+        for each in () if options.dry_run else bridge.directions:
+            await bridge.renew(each)
+        for step, _ in others:
+            await step()
     done = f"{counted(progress.changes, 'change')}{' to make' if options.dry_run else ''}"
-    if not options.dry_run and any(each.mirror.copies for each in directions):
+    if not options.dry_run and any(each.mirror.copies for each in bridge.directions):
         done += f"; the copies of instances expire in {options.ttl:g} s unless a bridge runs"
     problems = progress.problems
     progress.note(f"{counted(problems, 'problem')}, {done}" if problems else done)
@@ -179,30 +169,18 @@ async def _run_once(
 
 
 async def _run_until_cancelled(
-    bridge: Bridge,
-    directions: list[BridgeDirection],
-    copier: ItemCopier | None,
-    locks: LockComparison | None,
-    options: BridgeOptions,
-    progress: BridgeProgress,
+    bridge: Bridge, others: list[_OtherStep], options: BridgeOptions, progress: BridgeProgress
 ) -> None:
-    try:
+    with unwrapped():
         async with TaskGroup() as tasks:
-            for each in directions:
+            for each in bridge.directions:
                 tasks.create_task(bridge.keep_alive(each, min(options.ttl / 4, _RENEWAL_S_MAX)))
             await bridge.step(is_first=True)
             progress.note(bridge.summary())
-            if copier is not None:
-                tasks.create_task(repeat(copier.step, _ITEM_INTERVALS * options.interval))
-            if locks is not None:
-                tasks.create_task(repeat(locks.step, options.interval))
+            for step, pause_s in others:
+                tasks.create_task(repeat(step, pause_s))
             await asyncio.sleep(options.interval)
             await repeat(bridge.step, options.interval)
-    except ExceptionGroup as group:
-        # Unwrap the error that the first step raises for a wrong URL or wrong credentials.
-        if len(group.exceptions) == 1 and isinstance(group.exceptions[0], FAILURES):
-            raise group.exceptions[0] from None
-        raise
 
 
 async def repeat(step: Callable[[], Awaitable[object]], pause_s: float) -> NoReturn:

@@ -35,6 +35,7 @@ class PutCopy(NamedTuple):
 
     copy: SideInstance
     previous: SideInstance | None
+    why: str = ""
 
 
 class RemoveCopy(NamedTuple):
@@ -42,6 +43,7 @@ class RemoveCopy(NamedTuple):
 
     copy: SideInstance
     has_moved: bool
+    why: str = ""
 
 
 CopyChange: TypeAlias = PutCopy | RemoveCopy
@@ -99,20 +101,27 @@ class Mirror:
         """
         self.copies = self._own_copies(target, now_s)
 
+    def hold_all(self, now_s: float) -> None:
+        """Keep the present copies for `hold_s`, even if their originals are missing."""
+        self._held_until_s = dict.fromkeys(self.copies, now_s + self._hold_s)
+
     def plan(
         self,
         source: Sequence[SideInstance] | None,
         target: Sequence[SideInstance] | None,
         now_s: float,
+        *,
+        is_partial: bool = False,
     ) -> list[CopyChange]:
         """Return the changes that make the target registry match the source registry.
 
-        `source` or `target` is None if that registry could not be read.
+        `source` or `target` is None if that registry could not be read. If `is_partial`, `source`
+        has only some of the originals, so no copy is removed for lack of one.
         """
         if target is not None:
             self.on_listed(target, now_s)
         if source is None:
-            self._held_until_s = dict.fromkeys(self.copies, now_s + self._hold_s)
+            self.hold_all(now_s)
         if target is None:
             return []
         originals = _best_by_address(
@@ -126,7 +135,7 @@ class Mirror:
         ]
         if source is None:
             return changes
-        known, self._wanted = self._wanted, {}
+        known, self._wanted = self._wanted, self._wanted if is_partial else {}
         for key, original in originals.items():
             before, previous = known.get(key), self.copies.get(key)
             copy = before[1] if before and before[0] is original else copy_of(original, self.origin)
@@ -134,7 +143,7 @@ class Mirror:
             if key not in occupied and (previous is None or self._differs(copy, previous)):
                 changes.append(PutCopy(copy, previous))
         orphans = [key for key in self.copies if key not in originals and key not in occupied]
-        return changes + self._removals(orphans, target, now_s)
+        return changes if is_partial else changes + self._removals(orphans, target, now_s)
 
     def on_applied(self, change: CopyChange, now_s: float) -> None:
         """Record that the target accepted a change."""

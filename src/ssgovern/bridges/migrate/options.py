@@ -22,6 +22,20 @@ _CREDENTIALS_BYTES_MAX = 16 << 10
 _NAME_CHARS_MAX = 64
 
 
+name_option = click.option(
+    "--name",
+    default="",
+    help="Bridges with the same name share their copies.  [default: from the URL]",
+)
+access_log_option = click.option(
+    "--access-log",
+    "logs",
+    multiple=True,
+    type=click.Path(exists=True, path_type=Path),
+    help="Nacos's access log, also gzipped, or a folder with the logs of all servers. Repeatable.",
+)
+
+
 def seconds_option(
     name: str, default: float, least: float, most: float, text: str
 ) -> Callable[[F], F]:

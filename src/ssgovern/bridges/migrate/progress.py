@@ -52,7 +52,7 @@ class BridgeProgress:
             moved = f"the instance is in {target} itself"
             detail = why_removed or (moved if change.has_moved else "its original is gone")
         fields = {"service": copy.service, "address": copy.instance.address}
-        self.change(action, target, fields, detail)
+        self.change(action, target, fields, detail, change.why)
 
     def item(self, action: str, group: str, name: str, detail: str, target: str) -> None:
         """Print a change to a configuration item."""
@@ -78,16 +78,18 @@ class BridgeProgress:
         if self._problems.pop(subject, None) is not None and text:
             self.note(text)
 
-    def change(self, action: str, target: str, fields: dict[str, str], detail: str) -> None:
+    def change(
+        self, action: str, target: str, fields: dict[str, str], detail: str, why: str = ""
+    ) -> None:
         """Print a change to whatever `fields` names."""
         self.changes += 1
         if self._as_json:
-            print_json(
-                {**self._about(), "action": action, "in": target, **fields, "detail": detail}
-            )
+            line = {**self._about(), "action": action, "in": target, **fields, "detail": detail}
+            print_json(line | {"why": why} if why else line)
         else:
             subject = " ".join(["config"] * ("config" in fields) + [*fields.values()])
-            click.echo(self._stamped(f"{_SIGNS[action]} in {target}: {subject} ({detail})"))
+            text = f"{_SIGNS[action]} in {target}: {subject} ({detail})"
+            click.echo(self._stamped(f"{text}, because {why}" if why else text))
 
     def _about(self) -> dict[str, str]:
         return {"site": self._site} if self._site else {}

@@ -42,6 +42,13 @@ class BridgeReport:
     """The first of them, one on each line, as in `problems` and `left_behind`."""
     problems: str = ""
     left_behind: str = ""
+    stranded: int = 0
+    """The number of instances whose clients have left us, and have not arrived at Nacos."""
+    kept_ms: int = 0
+    """How much longer those are kept; 0 until the switch back counts as failing."""
+    undone_count: int = 0
+    undone: str = ""
+    """The recent changes to copies in Nacos that the bridge has undone."""
 
     def age_ms(self, now_ms: int) -> int:
         """Return the time since the bridge was last in step, or else since it first started."""
@@ -58,16 +65,21 @@ class BridgeReport:
 
     def findings(self, now_ms: int) -> Iterator[Finding]:
         """Yield what a person must know of this bridge."""
-        state, time = self.state(now_ms), span(self.age_ms(now_ms))
+        state = self.state(now_ms)
+        stranded = self.stranded if self.kept_ms and state != "stopped" else 0
         cases: list[tuple[str, Level, int, str]] = [
             ("stopped", "warning", state == "stopped", self.problems),
-            ("stale", "warning", state == "stale", self.problems),
+            ("stranded", "warning", stranded, self.problems),
+            # Its advice, not to switch the balancer, would be wrong while clients are stranded.
+            ("stale", "warning", state == "stale" and not stranded, self.problems),
+            ("undone", "warning", self.undone_count, self.undone),
             ("conflicts", "warning", self.conflict_count, self.conflicts),
             ("problems", "warning", self.problem_count if state == "current" else 0, self.problems),
             ("left", "advice", self.left_count, self.left_behind),
         ]
         for name, level, count, lines in cases:
             if count:
+                time = span(self.kept_ms if name == "stranded" else self.age_ms(now_ms))
                 detail = "; ".join([self.origin, *lines.splitlines()])
                 finding = found(f"nacos-bridge.{name}", level, detail=detail, time=time, n=count)
                 yield replace(finding, subject=f"{name} {self.origin}")

@@ -448,6 +448,30 @@ WORDING = {
             "请解决桥输出中指出的问题，在此之前不要切换负载均衡。",
         ),
     ),
+    "nacos-bridge.stranded": (
+        Text(
+            "the switch back to Nacos is failing: {n} instances have left ss-govern, and have not"
+            " arrived there. The bridge keeps them listed for another {time}",
+            "切回 Nacos 未成功：{n} 个实例已离开 ss-govern，但没有到达 Nacos。"
+            "桥还会将它们保留 {time}",
+        ),
+        Text(
+            "switch the balancer forward to ss-govern again. If you have stopped these instances"
+            " on purpose, restart the bridge with --keep 0.",
+            "请把负载均衡重新切换到 ss-govern。如果这些实例是有意停止的，请加上 --keep 0 重启桥。",
+        ),
+    ),
+    "nacos-bridge.undone": (
+        Text(
+            "changes to instances in Nacos that the bridge has undone in the last hour: {n}",
+            "最近一小时内，桥撤销了 {n} 项在 Nacos 中对实例所做的修改",
+        ),
+        Text(
+            "repeat them in ss-govern. These instances are registered there, and Nacos has only"
+            " their copies.",
+            "请在 ss-govern 中重做这些修改。这些实例注册在 ss-govern，Nacos 中只有它们的拷贝。",
+        ),
+    ),
     "nacos-bridge.conflicts": (
         Text(
             "items that differ between Nacos and ss-govern and need a person's decision: {n}",

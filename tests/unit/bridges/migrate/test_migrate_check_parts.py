@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import gzip
 from collections.abc import Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any, cast
 
@@ -36,6 +37,7 @@ LOG = "".join(
         line("GET /nacos/wp-login.php", 404),
         line("GET /nacos/v2/ns/client/list", agent="ss-govern-migrate/0.7.0"),
         line("GET /nacos/v1/cs/communication/configWatchers", agent="Java/17"),
+        line("POST /nacos/v1/ns/service/status", agent="Nacos-Server:2.0.4"),
         line("GET /nacos/js/main.js", agent="Mozilla/5.0 (X11)"),
         '::1 - - [31/Dec/2026] "GET /nacos/v1/ns/health/server HTTP/1.1" 200 9 "-" "x"\n',
     )
@@ -73,6 +75,22 @@ def test_a_wrong_or_truncated_file_is_an_error(tmp_path: Path, content: bytes) -
     assert [each.level for each in AccessLog("/nacos").observations()] == ["unchecked"]
 
 
+@pytest.mark.parametrize(("minute", "agents", "fresh"), [(52, "ab", 1), (59, "ab", 0), (62, "", 0)])
+def test_recent_callers_are_clients(tmp_path: Path, minute: int, agents: str, fresh: int) -> None:
+    """Health checks and metrics make no client. Subfolders are read, but a loop is not followed."""
+    (folder := tmp_path / "nacos-1").mkdir()
+    (folder / "loop").symlink_to(tmp_path)
+    (folder / "access_log.log").write_text(
+        line("GET /nacos/v1/ns/instance/list", agent="a")
+        + line("GET /nacos/v1/cs/configs?dataId=missing", 404, "b")
+        + line("GET /nacos/v1/ns/operator/metrics", agent="c")
+        + line("GET /nacos/actuator/prometheus", agent="d")
+    )
+    log = AccessLog("/nacos", datetime(2026, 12, 31, 3, tzinfo=UTC).timestamp() + 60 * minute)
+    log.read(tmp_path)
+    assert ([agent for _, agent in log.recent], log.fresh_files) == ([*agents], fresh)
+
+
 def test_the_number_of_routes_is_bounded(tmp_path: Path) -> None:
     """The rest is still counted."""
     (tmp_path / "log").write_text("".join(line(f"GET /nacos/{n}") for n in range(3000)))
@@ -102,7 +120,7 @@ def test_a_difference_must_be_found_twice() -> None:
     async def second() -> list[Observation]:
         return [stays, new]
 
-    assert asyncio.run(lasting([gone, stays], second, 0.001, print)) == [stays]
+    assert asyncio.run(lasting([gone, stays], second, 0.001)) == [stays]
 
 
 def test_the_most_used_versions_are_shown() -> None:

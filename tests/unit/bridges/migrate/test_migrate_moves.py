@@ -1,4 +1,4 @@
-"""`SwitchTracker` and two mirrors between models of Nacos and of ss-govern, in virtual time."""
+"""The bridge's planner between models of Nacos and of ss-govern, in virtual time."""
 
 from __future__ import annotations
 
@@ -8,20 +8,19 @@ from dataclasses import dataclass, replace
 import pytest
 
 from ssgovern.bridges.migrate.copies import copy_of
-from ssgovern.bridges.migrate.mirror import Mirror, PutCopy, RemoveCopy
-from ssgovern.bridges.migrate.nacos.our_instances import OurInstances
+from ssgovern.bridges.migrate.mirror import PutCopy
+from ssgovern.bridges.migrate.nacos.planner import CycleLists, CyclePlanner
 from ssgovern.bridges.migrate.nacos.switches import (
     CarryChanges,
     HandOver,
-    Lifespan,
-    PlacedInstance,
     SwitchTracker,
 )
-from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances, as_placed
+from ssgovern.bridges.migrate.nacos.values import Lifespan, PlacedInstance, as_placed
+from ssgovern.bridges.migrate.nacos.way_back import WayBack
 from ssgovern.model import Instance, ServiceKey
 
 CONNECTION, HEARTBEATS = Lifespan.CONNECTION, Lifespan.HEARTBEATS
-HOLD_S, TICK_S = 45.0, 0.25
+HOLD_S, KEEP_S, TICK_S = 45.0, 400.0, 0.25
 
 
 @dataclass
@@ -48,6 +47,7 @@ class Client:
             place=ServiceKey("default", "default", name),
             lifespan=CONNECTION if in_nacos else self.lifespan,
             ip="h",
+            connection="" if in_nacos or self.lifespan is HEARTBEATS else str(self.port),
         )
 
 
@@ -64,15 +64,15 @@ class World:
         """For each port, the time until which Nacos's catalogue shows no change of it."""
         self._catalogue: list[PlacedInstance] = []
         self.writes_to_nacos = 0
+        self.nacos_fault = ""
+        """With any fault, Nacos accepts no client. If `down` or `slow`, it has no list either."""
         self.restart_bridge()
         self.run(10)
         for each in self.missed.values():
             each.clear()
 
     def restart_bridge(self) -> None:
-        self.moves, self.is_new = SwitchTracker(HOLD_S), True
-        self.inward = Mirror("nacos/n", OurInstances.traits, HOLD_S)
-        self.outward = Mirror("ss-govern", TheirInstances.traits, HOLD_S)
+        self.planner = CyclePlanner(("nacos/n", "ss-govern"), HOLD_S, KEEP_S)
 
     def switch(self) -> None:
         for each in self.clients:
@@ -102,7 +102,7 @@ class World:
         for _ in range(round(seconds / TICK_S)):
             self.now_s += TICK_S
             for each in self.clients:
-                if self.now_s >= each.next_s:
+                if self.now_s >= each.next_s and not (self.is_at_nacos and self.nacos_fault):
                     self._report(each)
             for entries in (self.nacos, self.ours):
                 for key, entry in list(entries.items()):
@@ -135,27 +135,29 @@ class World:
         stale = {port for port, until_s in self.stale_until_s.items() if self.now_s < until_s}
         self._catalogue = [it for it in self._catalogue if it.instance.port in stale]
         self._catalogue += [it for it in self._listed(self.nacos) if it.instance.port not in stale]
-        lists, now_s = (self._catalogue, self._listed(self.ours)), self.now_s
-        for mirror, listed in zip((self.outward, self.inward), lists, strict=True):
-            if self.is_new:
-                mirror.plan(None, listed, now_s)
-        self.is_new = False
-        nacos, ours = self.moves.on_listed(*lists, now_s)
-        while self.moves.pending:
-            _, write = self.moves.pending.popitem()
+        planner, now_s, ours = self.planner, self.now_s, self._listed(self.ours)
+        theirs = None if self.nacos_fault in ("down", "slow") else self._catalogue
+        planner.inward.on_listed(ours, now_s)
+        planner.outward.on_listed(self._catalogue, now_s)
+        lost = {it.listed.connection for it in self.ours.values() if it.ends_s < math.inf}
+        lost = lost if self.is_at_nacos else set()
+        lists = CycleLists(theirs, ours, lost, is_nacos_awaited=self.nacos_fault == "slow")
+        inward, outward = planner.decide(lists, now_s)
+        for address, write in () if theirs is None else outward.updates.items():
             assert isinstance(write, HandOver)
             instance = write.original.instance
             plain = replace(write.original, instance=replace(instance, healthy=True))
             beat_s = now_s if instance.healthy else now_s - 15
             self.nacos[instance.port, "http"] = Entry(replace(plain, lifespan=CONNECTION), beat_s)
-            self.outward.on_applied(RemoveCopy(write.original, has_moved=True), now_s)
-        for mirror, source, target, entries, slot in (
-            (self.inward, nacos, ours, self.ours, "copy"),
-            (self.outward, ours, nacos, self.nacos, "http"),
+            planner.on_updated(address, write, now_s)
+        for mirror, plan, entries, slot in (
+            (planner.inward, inward, self.ours, "copy"),
+            (planner.outward, outward, self.nacos, "http"),
         ):
-            for change in mirror.plan(source.source, target.target, now_s):
+            for change in plan.copies:
+                assert change.why
                 key = change.copy.instance.port, slot
-                self.writes_to_nacos += mirror is self.outward
+                self.writes_to_nacos += mirror is planner.outward
                 if isinstance(change, PutCopy):
                     entries[key] = Entry(as_placed(change.copy))
                 elif key in entries and entries[key].listed.origin:
@@ -181,6 +183,8 @@ def test_no_instance_leaves_our_lists_in_any_switch(pause_s: float) -> None:
         cut = {each.port for each in world.clients if each.lifespan is CONNECTION}
         assert world.missed["nacos"] <= (set() if world.is_at_nacos else cut)
         assert not world.missed["ours"]
+        assert not world.planner.undone
+        assert not world.planner.switches.way_back.remaining_s
         assert world.originals("nacos" if world.is_at_nacos else "ours") == ports
     world.run(HOLD_S)
     assert (world.serving("nacos"), world.serving("ours")) == (ports, ports)
@@ -291,8 +295,70 @@ def test_an_instance_that_came_while_no_bridge_ran_stays_disabled() -> None:
     """Its copy shows what an operator had made of it, and gives it none of its marks."""
     new = Client(8000, CONNECTION, 0).listed(in_nacos=False)
     old = replace(new, instance=replace(new.instance, enabled=False, weight=300.0))
-    moves = SwitchTracker(HOLD_S)
+    moves = SwitchTracker(HOLD_S, KEEP_S)
     moves.on_listed([], [new, as_placed(copy_of(old, "nacos/n"))], 0.0)
     assert list(moves.pending.values()) == [
         CarryChanges(is_to_nacos=False, arrived=new, wanted=old)
     ]
+
+
+def failing_way_back(fault: str, *, after_s: float = 0) -> World:
+    world = mixed_fleet()
+    world.switch()
+    world.run(60)
+    world.switch()
+    world.run(after_s)
+    world.nacos_fault = fault
+    world.nacos = {key: it for key, it in world.nacos.items() if key[1] != "grpc"}
+    return world
+
+
+@pytest.mark.parametrize("fault", ["refusing", "down", "slow"])
+@pytest.mark.parametrize("after_s", [0, 2, 100])
+def test_a_failing_way_back_never_empties_our_side(fault: str, after_s: float) -> None:
+    """Regression: both sides lost almost all instances. Switching forward recovers everything."""
+    world = failing_way_back(fault, after_s=after_s)
+    ports, way_back = [each.port for each in world.clients], world.planner.switches.way_back
+    world.run(250)
+    assert (len(way_back.stranded), way_back.remaining_s > 0) == (len(ports), True)
+    world.switch()
+    world.run(90)
+    assert (world.serving("ours"), way_back.stranded) == (ports, [])
+    world.nacos_fault = ""
+    world.run(60)
+    assert not world.missed["ours"]
+    assert world.originals("ours") == world.serving("ours") == world.serving("nacos") == ports
+
+
+def test_stranded_instances_outlast_a_restart_but_not_their_time() -> None:
+    """The new bridge learns of them from the old one's report."""
+    world = failing_way_back("refusing")
+    world.run(60)
+    world.restart_bridge()
+    world.planner.resumes_way_back = True
+    world.run(KEEP_S)
+    assert not world.missed["ours"]
+    world.run(2 * HOLD_S + 5)
+    assert world.serving("ours") == []
+
+
+def test_many_stops_at_our_side_are_no_failing_way_back() -> None:
+    """Without a cut, and without arrivals at Nacos, no instance is kept."""
+    world = mixed_fleet()
+    world.switch()
+    world.run(60)
+    for each in list(world.clients):
+        world.stop(each)
+    world.run(2)
+    assert world.serving("ours") == []
+
+
+def test_a_gradual_way_back_does_not_count_as_failing() -> None:
+    """Regression: some clients were always on their way, so the operator was told to switch."""
+    way_back = WayBack(KEEP_S)
+    clients = [Client(port, CONNECTION, 0).listed(in_nacos=False) for port in range(100)]
+    for now_s in range(20, 100):
+        way_back.expect(clients, now_s)
+        here, there = ({it.key for it in e} for e in (clients[now_s:], clients[: now_s - 20]))
+        assert len(way_back.find_stranded(here.__contains__, there.__contains__, now_s)) == 20
+        assert not way_back.remaining_s

@@ -8,6 +8,7 @@ import json
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,9 @@ from support.ports import free_port
 
 from ssgovern.bridges.migrate.copies import MARKS, SideInstance, copy_of
 from ssgovern.bridges.migrate.nacos import one_group as nacos
+from ssgovern.bridges.migrate.nacos.api_versions import API_V3, NacosRoute
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
+from ssgovern.bridges.migrate.nacos.members import NacosMembers
 from ssgovern.bridges.migrate.sides import consul, eureka
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
 from ssgovern.bridges.migrate.sides.side import (
@@ -275,6 +279,49 @@ def test_nacos_is_not_written_where_an_original_has_appeared(is_listed: bool) ->
     with answering(answer) as address:
         assert not asyncio.run(write(nacos_at(address)))
     assert writes == []
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "said"),
+    [
+        (500, "com.alibaba.nacos.Error: disk full", "disk full"),
+        (503, "server is DOWN: no leader", "no leader"),
+        (400, {"path": "x" * 999, "message": "invalid", "data": "too long"}, "invalid: too long"),
+        (501, "no such api", "no such api.*from 3.2 on, use `ss-govern migrate bridge`"),
+    ],
+)
+def test_an_error_keeps_nacoss_reason(status: int, body: object, said: str) -> None:
+    """Regression: the password `nacos` hid most reasons, and the status 503 hid all."""
+
+    def answer(request: str) -> tuple[int, object]:
+        return (200, {"accessToken": "ticket"}) if "/login" in request else (status, body)
+
+    with answering(answer) as address, pytest.raises(OldRegistryError, match=said):
+        asyncio.run(nacos_at(address, "nacos:nacos").read(NameFilter()))
+
+
+def test_a_write_to_nacos_3_goes_to_the_responsible_server() -> None:
+    """Regression: other servers keep it to themselves. One that is not named is reached by v1."""
+    members = [{"address": it, "state": "DOWN" if it == "0" else "UP"} for it in "cb0a"]
+    writes = []
+
+    def answer(name: str, request: str) -> tuple[int, object]:
+        if request.startswith("POST"):
+            writes.append((name, request.split("/")[2]))
+        return 200, {"address": name} if "/self" in request else members
+
+    async def register(urls: str) -> None:
+        http = OldRegistryHttp("Nacos", parse_servers(urls, 0, "/nacos"), 30, None)
+        cluster = NacosMembers(OldNacosClient(http, "", api=API_V3))
+        await cluster.refresh()
+        assert "at c are not listed" in str(cluster.gaps)
+        # In Java, "a:1".hashCode() is 95064, which is a multiple of 3.
+        for port in "123":
+            await cluster.send(NacosRoute.REGISTER, {"ip": "a", "port": port, "ephemeral": ""}, {})
+
+    with answering(partial(answer, "a")) as first, answering(partial(answer, "b")) as second:
+        asyncio.run(register(f"{first},{second}"))
+    assert writes == [("a", "v3"), ("b", "v3"), ("a", "v1")]
 
 
 def migrate(*arguments: str, **variables: str) -> tuple[int, str]:

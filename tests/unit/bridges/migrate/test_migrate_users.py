@@ -78,8 +78,19 @@ def test_a_script_without_a_footer_must_end_its_last_statement(tmp_path: Path) -
     assert list(_read(tmp_path, f"{script}; -- done\n".encode()).users) == ["nacos"]
     with pytest.raises(InvalidArgumentError, match="cut off"):
         _read(tmp_path, script.encode())
+
+
+def test_a_deleted_users_role_does_not_make_a_dump_cut_off(tmp_path: Path) -> None:
+    """Regression: Nacos keeps such roles. Navicat's last line shows whether its dump is whole."""
+    script = (
+        "/*\n Navicat Premium Data Transfer\n*/\nSET FOREIGN_KEY_CHECKS = 0;\n"
+        "INSERT INTO `roles` VALUES ('zoe', 'r');\n"
+        f"INSERT INTO `users` VALUES ('nacos', '{hashed('x')}', 1);\n"
+    )
+    whole = _read(tmp_path, f"{script}SET FOREIGN_KEY_CHECKS = 1;\n".encode())
+    assert "user zoe" in [each.subject for each in plan_import(whole, None, "default").remarks]
     with pytest.raises(InvalidArgumentError, match="cut off"):
-        _read(tmp_path, f"INSERT INTO roles VALUES ('shop', 'r');{script};".encode())
+        _read(tmp_path, script.encode())
 
 
 @pytest.mark.parametrize(

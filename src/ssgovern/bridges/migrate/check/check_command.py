@@ -14,11 +14,14 @@ from ssgovern.bridges.migrate.check.comparison import SETTLE_S, add_our_clients
 from ssgovern.bridges.migrate.check.others import check_other
 from ssgovern.bridges.migrate.check.report import CheckReport
 from ssgovern.bridges.migrate.group_bridge import fail
-from ssgovern.bridges.migrate.nacos.check.access_log import AccessLog
-from ssgovern.bridges.migrate.nacos.check.final import show_progress
 from ssgovern.bridges.migrate.nacos.check.steps import NacosCheck
 from ssgovern.bridges.migrate.nacos.client import OldNacosClient
-from ssgovern.bridges.migrate.options import NACOS_DEFAULTS, login_options, open_old
+from ssgovern.bridges.migrate.options import (
+    NACOS_DEFAULTS,
+    access_log_option,
+    login_options,
+    open_old,
+)
 from ssgovern.bridges.migrate.sides.consul import ConsulSide
 from ssgovern.bridges.migrate.sides.eureka import EurekaSide
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp
@@ -60,13 +63,7 @@ class _Options:
     show_default=True,
     help="The kind of the old registry.",
 )
-@click.option(
-    "--access-log",
-    "logs",
-    multiple=True,
-    type=click.Path(exists=True, path_type=Path),
-    help="Nacos's access log, also gzipped, or its folder `logs`. Repeatable.",
-)
+@access_log_option
 @click.option(
     "--compare", is_flag=True, help="Compare with ss-govern. Implied by -s and --our-url."
 )
@@ -130,7 +127,10 @@ async def check(target: Target, /, url: str, **given: Any) -> int:
             our_port = OldNacosClient(ours, credentials)
         try:
             if kind == "nacos":
-                report = await _of_nacos(target, options, http, credentials, cluster, our_port)
+                client, names = OldNacosClient(http, credentials), NacosNames(target.namespace)
+                settle_s = SETTLE_S if options.settle is None else options.settle
+                steps = NacosCheck(client, names, cluster, options.logs, settle_s)
+                report = await steps.run(our_port, target.timeout_s)
             else:
                 report = await _of_other(target, options, http, credentials, cluster)
         except OldRegistryError as error:
@@ -140,40 +140,6 @@ async def check(target: Target, /, url: str, **given: Any) -> int:
     else:
         click.echo("\n".join(report.lines(title)))
     return EXIT_OK if report.has_passed else EXIT_FAILED
-
-
-async def _of_nacos(
-    target: Target,
-    options: _Options,
-    http: OldRegistryHttp,
-    credentials: str,
-    cluster: ClusterClient | None,
-    our_port: OldNacosClient | None,
-) -> CheckReport:
-    log = AccessLog(http.servers[0].path)
-    for given in options.logs:
-        for path in sorted(given.glob("access_log*")) if given.is_dir() else [given]:
-            show_progress(f"reading {click.format_filename(path)}")
-            log.read(path)
-    names = NacosNames(target.namespace)
-    run = NacosCheck(OldNacosClient(http, credentials), credentials, names, show_progress)
-    report = run.report
-    if cluster is not None:
-        await add_our_clients(report, cluster, "nacos", target.timeout_s)
-    await run.read(cluster)
-    if cluster is not None:
-        await run.compare(cluster, SETTLE_S if options.settle is None else options.settle, our_port)
-    await run.list_clients(log)
-    await run.assess_logins(cluster)
-    if not options.logs:
-        report.add("unseen", "routes", "the routes in use", "unknown", "give --access-log")
-    else:
-        report.observations += log.observations()
-    if cluster is not None and our_port is None:
-        report.add("unseen", "our-port", "our Nacos port", "it was not asked", "give --our-url")
-    problem = "Nacos does not show who uses fuzzy watch, locks, AI registries or access keys"
-    report.add("unseen", "features", "features that we lack", problem, "ask your teams")
-    return report
 
 
 async def _of_other(
@@ -189,7 +155,7 @@ async def _of_other(
     else:
         side, usual_s = ConsulSide(http, credentials, 0, options.kv_group), SETTLE_S
     settle_s = usual_s if options.settle is None else options.settle
-    report = await check_other(side, target, cluster, settle_s, show_progress)
+    report = await check_other(side, target, cluster, settle_s)
     if cluster is not None:
         await add_our_clients(report, cluster, options.kind, target.timeout_s)
     return report

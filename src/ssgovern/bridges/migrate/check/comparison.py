@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+import click
+
 from ssgovern.bridges.migrate.check.report import CheckReport, Observation, SideClient, merged
 from ssgovern.capabilities.clients.listing import list_clients
 from ssgovern.errors import PermissionDeniedError
@@ -14,20 +16,24 @@ SETTLE_S = 8.0
 """A bridge stays within 5 s, so a difference that lasts longer is not a change on its way."""
 
 
+def show_progress(text: str) -> None:
+    """Print a step on standard error, which leaves the output to the result."""
+    click.echo(f"{text} ...", err=True)
+
+
 async def lasting(
-    first: list[Observation],
-    compare: Callable[[], Awaitable[list[Observation]]],
-    settle_s: float,
-    progress: Callable[[str], None],
+    first: list[Observation], compare: Callable[[], Awaitable[list[Observation]]], settle_s: float
 ) -> list[Observation]:
     """Return the differences of a first comparison that a second one finds again."""
     if not settle_s or not any(each.level == "difference" for each in first):
         return first
-    progress(f"comparing again in {settle_s:g} s, to leave out changes that are on their way")
+    show_progress(f"comparing again in {settle_s:g} s, to leave out changes that are on their way")
     await asyncio.sleep(settle_s)
     # By subject, because a difference that has become another one has not gone away.
     subjects = {each.subject for each in first}
-    return [each for each in await compare() if each.subject in subjects]
+    return [
+        each for each in await compare() if each.subject in subjects or each.level == "unchecked"
+    ]
 
 
 async def add_our_clients(

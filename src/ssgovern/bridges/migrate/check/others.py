@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from dataclasses import replace
 
-from ssgovern.bridges.migrate.check.comparison import lasting
+from ssgovern.bridges.migrate.check.comparison import lasting, show_progress
 from ssgovern.bridges.migrate.check.differences import Facts, Holdings, differences
 from ssgovern.bridges.migrate.check.report import CheckReport, Observation, SideClient, merged
 from ssgovern.bridges.migrate.copies import SideInstance, copy_of
@@ -26,15 +25,11 @@ _ONE_WAY = "the bridge copies keys only into ss-govern"
 
 
 async def check_other(
-    side: EurekaSide | ConsulSide,
-    target: Target,
-    cluster: ClusterClient | None,
-    settle_s: float,
-    progress: Callable[[str], None],
+    side: EurekaSide | ConsulSide, target: Target, cluster: ClusterClient | None, settle_s: float
 ) -> CheckReport:
     """Assess the old registry, and compare it with `cluster` if there is one."""
     report, title = CheckReport(), side.title
-    progress(f"reading {title}")
+    show_progress(f"reading {title}")
     old = await _read_old(side, target, report)
     report.summary = f"{title}: {counted(len(old.instances), 'instance')}"
     if isinstance(side, ConsulSide):
@@ -55,8 +50,8 @@ async def check_other(
         as_copied = _in_consul if isinstance(side, ConsulSide) else _in_eureka
         return list(differences(title, _folded(there), _folded(here), as_copied))
 
-    progress("comparing with ss-govern")
-    report.observations += await lasting(await compare(old), compare, settle_s, progress)
+    show_progress("comparing with ss-govern")
+    report.observations += await lasting(await compare(old), compare, settle_s)
     report.is_compared = True
     return report
 

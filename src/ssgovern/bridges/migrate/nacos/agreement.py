@@ -31,7 +31,8 @@ def flow_of(agreed: ItemState | None, theirs: ItemState | None, ours: ItemState 
     if ours == agreed:
         return ItemFlow.IN
     # An item and its beta release take two writes, and a bridge may have stopped between them.
-    if all(new in old for new, *old in zip(*map(_parts, (theirs, agreed, ours)), strict=True)):
+    is_item_known = regular(theirs) in (regular(agreed), regular(ours))
+    if is_item_known and _beta(theirs) in (_beta(agreed), _beta(ours)):
         return ItemFlow.OUT if theirs is not None or agreed is None else ItemFlow.CONFLICT
     if agreed is None and theirs is not None and ours is not None and _lacks_only(ours, theirs):
         return ItemFlow.IN
@@ -57,8 +58,8 @@ def is_mass_deletion(deleted: int, agreed: int) -> bool:
     return deleted >= _MASS_DELETION or (deleted > 1 and 2 * deleted > agreed)
 
 
-def _parts(state: ItemState | None) -> tuple[object, object]:
-    return regular(state), None if state is None else state.grey
+def _beta(state: ItemState | None) -> object:
+    return None if state is None else state.grey
 
 
 def _lacks_only(ours: ItemState, theirs: ItemState) -> bool:

@@ -12,22 +12,22 @@ from ssgovern.bridges.migrate.nacos.cycle import NacosCycle
 from ssgovern.bridges.migrate.nacos.item_exchange import ItemExchange
 from ssgovern.bridges.migrate.nacos.left_behind import UNSEEN
 from ssgovern.bridges.migrate.nacos.our_instances import OurInstances
+from ssgovern.bridges.migrate.nacos.planner import CyclePlanner
 from ssgovern.bridges.migrate.nacos.reader import NacosReader
 from ssgovern.bridges.migrate.nacos.register import MoveRegister
 from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances
 from ssgovern.bridges.migrate.nacos.values import LeftBehind
 from ssgovern.bridges.migrate.progress import BridgeProgress
-from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter
+from ssgovern.bridges.migrate.sides.side import NameFilter, unwrapped
 from ssgovern.cli.doctor.bridges import STALE_MS, BridgeReport
 from ssgovern.cli.options import Target
-from ssgovern.cli.output import counted
 from ssgovern.errors import SsGovernError
 from ssgovern.protocols.nacos.names import NacosNames
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.cluster_client import ClusterClient
 
-_REPORT_S, _FINISH_S = 5.0, 0.5
+_REPORT_S, _FINISH_S, _MEMBERS_S = 5.0, 0.5, 3.0
 _ITEM_INTERVALS = 2
 _LINES_MAX, _LINE_CHARS_MAX = 10, 400
 _wall_ms = RealRuntime().wall_ms
@@ -43,6 +43,7 @@ class MoveOptions(NamedTuple):
     interval: float = 1.0
     ttl: float = 120.0
     hold: float = 0.0
+    keep: float = 0.0
 
 
 class NacosMove:
@@ -52,29 +53,25 @@ class NacosMove:
         self,
         target: Target,
         client: ClusterClient,
-        server: OldNacosClient,
+        nacos: OldNacosClient,
         options: MoveOptions,
         progress: BridgeProgress,
     ) -> None:
-        self._options, self._progress, self.is_dry = options, progress, options.dry_run
-        name = options.name or min(each.authority for each in server.http.servers)
+        self._options, self.progress, self.is_dry = options, progress, options.dry_run
+        self.client, self.nacos = client, nacos
+        name = options.name or min(each.authority for each in nacos.http.servers)
         # Two clusters that bridge to one Nacos need different names, as with `from-nacos`.
         origins = f"nacos/{name}", "/".join(filter(None, ("ss-govern", options.name)))
         wanted = NameFilter(skipped=options.skipped)
         sides = (
-            TheirInstances(NacosReader(server), NacosNames(target.namespace), options.ttl),
+            TheirInstances(NacosReader(nacos), NacosNames(target.namespace), options.ttl),
             OurInstances(client, target.namespace, ttl_s=options.ttl, timeout_s=target.timeout_s),
         )
-        self.bridge = NacosCycle(
-            sides,
-            origins,
-            wanted,
-            progress,
-            hold_s=options.hold,
-            writes_nacos=options.direction == "both",
-            is_dry=options.dry_run,
+        planner = CyclePlanner(
+            origins, options.hold, options.keep, writes_nacos=options.direction == "both"
         )
-        self.items = ItemExchange(self.bridge, client, wanted, progress, is_dry=options.dry_run)
+        self.cycle = NacosCycle(sides, planner, wanted, progress, is_dry=options.dry_run)
+        self.items = ItemExchange(self.cycle, client, wanted, progress, is_dry=options.dry_run)
         self.register = MoveRegister(client, origins[0])
         self._report = BridgeReport(origins[0], _wall_ms())
         self._in_step_ms = {"instances": 0, "items": 0}
@@ -82,27 +79,19 @@ class NacosMove:
 
     async def compare_once(self) -> None:
         """Compare both sides once. Raises if the instances of a side cannot be read."""
-        await self.bridge.step(must_read=True)
+        await self.cycle.run_first(must_read=True)
         await self.items.step()
         self._name_left_behind()
         self._note_unseen()
 
     async def run(self) -> None:
         """Copy and report until cancelled, or until the move is finished."""
-        try:
+        with unwrapped():
             async with TaskGroup() as tasks:
                 copying = tasks.create_task(self._copy())
                 while not await self._is_finished():
                     await asyncio.sleep(_FINISH_S)
                 copying.cancel()
-        except ExceptionGroup as group:
-            # Unwrap the error that the first step raises for a wrong URL or wrong credentials.
-            error: Exception = group
-            while isinstance(error, ExceptionGroup) and len(error.exceptions) == 1:
-                error = error.exceptions[0]
-            if isinstance(error, (*FAILURES, BrokenPipeError)):
-                raise error from None
-            raise
 
     async def _is_finished(self) -> bool:
         try:
@@ -112,27 +101,37 @@ class NacosMove:
             return False
 
     async def _copy(self) -> None:
-        options, bridge = self._options, self.bridge
+        options, cycle = self._options, self.cycle
         known = (await self.register.reports()).get(self.register.origin)
         if known is not None:
             # A restart must not make old copies look new.
             self._report = known
             self._in_step_ms = dict.fromkeys(self._in_step_ms, known.in_step_ms)
+            cycle.planner.resumes_way_back = bool(known.stranded)
         async with TaskGroup() as tasks:
-            for each in bridge.directions:
-                tasks.create_task(bridge.keep_alive(each, options.ttl / 4))
+            for each in cycle.directions:
+                tasks.create_task(cycle.bridge.keep_alive(each, options.ttl / 4))
             # Only a bridge that has run before outlasts an outage at its start, to keep its copies.
-            await bridge.step(must_read=known is None, is_first=True)
-            self._progress.note(bridge.summary())
+            await cycle.run_first(must_read=known is None)
+            self.progress.note(cycle.bridge.summary())
             self._note_unseen()
+            tasks.create_task(_paced(self._find_members, _MEMBERS_S))
             tasks.create_task(_paced(self._copy_instances, options.interval))
             tasks.create_task(_paced(self._copy_items, _ITEM_INTERVALS * options.interval))
             tasks.create_task(_paced(self._send_report, min(_REPORT_S, 5 * options.interval)))
 
+    async def _find_members(self) -> None:
+        members = self.cycle.nacos.members
+        if self.cycle.nacos.has_read:
+            await members.refresh()
+        if members.gaps and not self.nacos.api.forwards_writes:
+            self.progress.problem("members", f"cannot ask every server of Nacos: {members.gaps[0]}")
+        else:
+            self.progress.solved("members", "every server of Nacos answers again")
+
     async def _copy_instances(self) -> None:
         began_ms = _wall_ms()
-        await self.bridge.step()
-        if self.bridge.is_current:
+        if await self.cycle.run():
             self._in_step_ms["instances"] = began_ms
 
     async def _copy_items(self) -> None:
@@ -144,22 +143,24 @@ class NacosMove:
         self._name_left_behind()
 
     def _left_behind(self) -> list[LeftBehind]:
-        return [*self.bridge.nacos.left_behind, *self.items.left_behind]
+        return [*self.cycle.nacos.left_behind, *self.items.left_behind]
 
     def _name_left_behind(self) -> None:
         left = self._left_behind()
         for each in left:
             if each not in self._named:
-                self._progress.note(f"not carried: {each}")
+                self.progress.note(f"not carried: {each}")
         self._named = set(left)
 
     def _note_unseen(self) -> None:
-        self._progress.note(f"Nacos does not list, so the bridge cannot carry: {'; '.join(UNSEEN)}")
+        self.progress.note(f"Nacos does not list, so the bridge cannot carry: {UNSEEN}")
 
     async def _send_report(self) -> None:
-        texts, left = self._progress.by_subject(), self._left_behind()
+        texts, left = self.progress.by_subject(), self._left_behind()
         conflicts = [texts.pop(key) for key in self.items.conflicts if key in texts]
-        here, *there = (len(each.mirror.copies) for each in self.bridge.directions)
+        texts.pop("stranded", None)
+        planner = self.cycle.planner
+        here, *there = (len(each.mirror.copies) for each in self.cycle.directions)
         report = replace(
             self._report,
             reported_ms=_wall_ms(),
@@ -173,6 +174,10 @@ class NacosMove:
             conflicts=_first_lines(conflicts),
             problems=_first_lines(reversed(texts.values())),
             left_behind=_first_lines(left),
+            stranded=len(planner.switches.way_back.stranded),
+            kept_ms=round(1000 * planner.switches.way_back.remaining_s),
+            undone_count=len(planner.undone),
+            undone=_first_lines(reversed(planner.undone)),
         )
         try:
             other = (await self.register.reports()).get(report.origin)
@@ -180,14 +185,9 @@ class NacosMove:
             if other is None or other.in_step_ms <= report.in_step_ms + 2000 * _REPORT_S:
                 await self.register.store(report)
         except SsGovernError as error:
-            self._progress.problem("report", f"cannot store the bridge's report: {error}")
+            self.progress.problem("report", f"cannot store the bridge's report: {error}")
         else:
-            self._progress.solved("report")
-
-    def summary(self) -> str:
-        """Describe the result of a single comparison."""
-        changes, problems = self._progress.changes, self._progress.problems
-        return f"{counted(changes, 'change')} to make, {counted(problems, 'problem')}"
+            self.progress.solved("report")
 
 
 async def _paced(step: Callable[[], Awaitable[None]], interval_s: float) -> NoReturn:

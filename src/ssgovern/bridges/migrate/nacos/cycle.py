@@ -1,175 +1,180 @@
-"""Keeps the instances of a whole Nacos and of ss-govern in step, also through a switch."""
+"""One cycle of the bridge to a whole Nacos, which keeps the instances of both sides in step.
+
+Each side gets a copy of every instance that is registered only on the other. Once a second:
+
+1. **Read** both sides' lists. This writes to neither side.
+2. **Decide** what to write, in `planner.py`, without I/O. A copy normally follows its original.
+   While clients change sides, it stays until they have arrived. Each write carries its reason.
+3. **Write** the plan: first the updates of instances that have moved, and then the copies. Each is
+   printed with its reason. The next cycle plans again what has failed or has not fitted.
+4. **Report** what lasts: a switch, stranded instances, and held or rejected copies.
+
+Other tasks renew the copies, exchange configuration and store the report; see `bridge_tasks.py`.
+
+Invariant: a slow Nacos never holds up our side. While it is awaited, cycles go on without it.
+"""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Awaitable, Coroutine
+from typing import Any, TypeVar
 
-from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection, SideLists, is_outage
-from ssgovern.bridges.migrate.copies import ServiceAddress, SideInstance
-from ssgovern.bridges.migrate.mirror import CopyChange, Mirror, RemoveCopy
+from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection, is_outage
+from ssgovern.bridges.migrate.copies import ServiceAddress
 from ssgovern.bridges.migrate.nacos.our_instances import OurInstances
-from ssgovern.bridges.migrate.nacos.switches import (
-    CarryChanges,
-    HandOver,
-    Lifespan,
-    PlacedInstance,
-    SwitchTracker,
-)
-from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances, as_placed
+from ssgovern.bridges.migrate.nacos.planner import CycleLists, CyclePlanner, SidePlan
+from ssgovern.bridges.migrate.nacos.switches import HandOver
+from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances
+from ssgovern.bridges.migrate.nacos.values import PlacedInstance, as_placed
 from ssgovern.bridges.migrate.progress import BridgeProgress
-from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, RegistrySource, for_each
+from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, for_each, unwrapped
+from ssgovern.runtime.tasks import TaskGroup
+
+T = TypeVar("T")
 
 _NACOS_WRITES_MAX, _WRITING_S_MAX, _WRITES_PER_BATCH = 500, 1.5, 50
-"""How much one step writes to Nacos. A switch must not overload it, or delay the next read."""
-_DOUBLES_MAX = 10
-"""More copies than this stay beside their originals until a switch is over, because a busy
-server would push each removal to all subscribers.
-"""
+"""How much one cycle writes to Nacos. A switch must not overload it, or delay the next read."""
+_PATIENCE_S = 2.0
+"""Well below the time for which a node keeps the instances of a lost connection."""
 
 
-class NacosCycle(Bridge):
-    """A bridge whose mirrors see the lists as `SwitchTracker` has edited them."""
+class NacosCycle:
+    """Runs the cycles. `bridge` sends the requests for copies, and prints their errors."""
 
     def __init__(
         self,
         sides: tuple[TheirInstances, OurInstances],
-        origins: tuple[str, str],
+        planner: CyclePlanner,
         wanted: NameFilter,
         progress: BridgeProgress,
         *,
-        hold_s: float,
-        writes_nacos: bool = True,
         is_dry: bool = False,
     ) -> None:
         self.nacos, self.ours = nacos, ours = sides
-        self.directions = [BridgeDirection(nacos, ours, Mirror(origins[0], ours.traits, hold_s))]
-        if writes_nacos:
-            outward = Mirror(origins[1], nacos.traits, hold_s)
-            self.directions.append(BridgeDirection(ours, nacos, outward))
-        super().__init__(self.directions, wanted, progress, is_dry=is_dry)
-        self._moves = SwitchTracker(hold_s, writes_nacos=writes_nacos)
-        self._has_planned = False
-        self._was_switching = False
-        self.is_current = False
-        """Whether the latest step reached both sides. Single copies may have been rejected."""
+        self.planner, self._progress, self._is_dry = planner, progress, is_dry
+        self._in = BridgeDirection(nacos, ours, planner.inward)
+        self._out = BridgeDirection(ours, nacos, planner.outward)
+        self.directions = [self._in, self._out] if planner.writes_nacos else [self._in]
+        self.bridge = Bridge(self.directions, wanted, progress, is_dry=is_dry)
+        self._our_list: list[PlacedInstance] | None = None
+        self._was_switching = self._has_written_ours = False
+        self._clock = asyncio.get_running_loop().time
 
-    async def step(self, *, must_read: bool = False, is_first: bool = False) -> None:
-        """Compare both sides once and apply the difference."""
-        await super().step(must_read=must_read, is_first=is_first)
-        subjects = self._progress.by_subject()
-        self.is_current = not any(
-            (verb, side.title) in subjects for verb in ("read", "write") for side in self._sides
-        )
+    async def run(self, **strictness: bool) -> bool:
+        """Run one cycle; return whether it has reached both sides. See `Bridge.step` for errors."""
+        theirs = await self._both(self._read_ours(**strictness), self._read_nacos(**strictness))
+        lists = CycleLists(theirs, self._our_list, self.ours.lost)
+
+        inward, outward = self.planner.decide(lists, self._clock())
+
+        has_written = await self._both(self._write_ours(inward), self._write_nacos(outward))
+
+        has_read = lists.nacos is not None and lists.ours is not None
+        self.bridge.report(self._in, inward.copies if has_read else None)
+        self.bridge.report(self._out, outward.copies if has_read else None)
+        self._report_switch()
+        return has_read and has_written and self._has_written_ours
+
+    async def _run_without_nacos(self) -> None:
+        await self._read_ours()
+        lists = CycleLists(None, self._our_list, self.ours.lost, is_nacos_awaited=True)
+        inward, _ = self.planner.decide(lists, self._clock())
+        await self._write_ours(inward)
+        self._report_switch()
+        if inward.copies:
+            # The cycle that waits would otherwise plan these writes again.
+            await self._read_ours()
+
+    async def _both(self, at_ours: Awaitable[None], at_nacos: Coroutine[Any, Any, T]) -> T:
+        """Work at both sides at once, and return Nacos's result."""
+        with unwrapped():
+            async with TaskGroup() as tasks:
+                task, ended = tasks.create_task(at_nacos), asyncio.Event()
+                task.add_done_callback(lambda _: ended.set())
+                await at_ours
+                while not (task.done() or self._is_dry):
+                    try:
+                        async with asyncio.timeout(_PATIENCE_S):
+                            await ended.wait()
+                    except TimeoutError:
+                        await self._run_without_nacos()
+        return task.result()
+
+    async def run_first(self, *, must_read: bool) -> None:
+        """Run a cycle that raises for a wrong URL or login, and with `must_read` for an outage."""
+        await self.ours.find_namespaces()
+        await self.run(must_read=must_read, is_first=True)
 
     async def remove_copies(self) -> None:
         """Remove the copies from ss-govern, and then from Nacos."""
-        await self._include_our_namespaces()
-        await super().remove_copies()
+        self.nacos.include(await self.ours.find_namespaces())
+        await self.bridge.remove_copies()
 
-    async def _include_our_namespaces(self) -> None:
-        # Nacos 3 does not list a namespace in which it has only our copies.
-        for namespace in await self.ours.find_namespaces():
-            self.nacos.include(namespace)
+    async def _read_ours(self, **strictness: bool) -> None:
+        listed = await self.bridge.read(self.ours, **strictness)
+        self._our_list = None if listed is None else list(map(as_placed, listed))
 
-    async def _edited(self, lists: SideLists, now_s: float) -> tuple[SideLists, SideLists]:
-        nacos, ours = self.nacos, self.ours
-        for namespace in ours.namespaces:
-            nacos.include(namespace)
-        if not self._has_planned:
-            # The bridge may have been restarted in the middle of a switch, so it holds the copies
-            # without an original, as it does after an outage.
-            self._has_planned = True
-            for each in self.directions:
-                each.mirror.plan(None, None, now_s)
-        edited = self._moves.on_listed(_all_placed(lists[nacos]), _all_placed(lists[ours]), now_s)
-        self._report_switch(now_s)
+    async def _read_nacos(self, **strictness: bool) -> list[PlacedInstance] | None:
+        self.nacos.include(self.ours.namespaces)
+        listed = await self.bridge.read(self.nacos, **strictness)
+        return None if listed is None else list(map(as_placed, listed))
+
+    async def _write_ours(self, plan: SidePlan) -> None:
+        await self._update(self.ours, plan)
+        self._has_written_ours = await self.bridge.write(self._in, plan.copies)
+
+    async def _write_nacos(self, plan: SidePlan) -> bool:
+        await self._update(self.nacos, plan)
+        if self._is_dry or not plan.copies:
+            return await self.bridge.write(self._out, plan.copies)
+        # Copies that Nacos keeps rejecting must not use up the cycle.
+        refused, until_s = self.bridge.refused, self._clock() + _WRITING_S_MAX
+        copies = sorted(plan.copies, key=lambda it: (self.nacos.title, it.copy.key) in refused)
+        for at in range(0, min(len(copies), _NACOS_WRITES_MAX), _WRITES_PER_BATCH):
+            has_answered = await self.bridge.write(self._out, copies[at : at + _WRITES_PER_BATCH])
+            if not has_answered or self._clock() >= until_s:
+                break
+        return has_answered
+
+    async def _update(self, side: TheirInstances | OurInstances, plan: SidePlan) -> None:
+        async def update_one(key: ServiceAddress) -> None:
+            update = plan.updates[key]
+            each = update.original if isinstance(update, HandOver) else update.arrived
+            fields = {"service": each.service, "address": each.instance.address}
+            try:
+                if isinstance(update, HandOver):
+                    await self.nacos.hand_over(each)
+                else:
+                    await side.carry(each, update.wanted)
+                self._progress.change("change", side.title, fields, str(update))
+            except FAILURES as error:
+                if is_outage(error):
+                    raise
+                self._progress.note(f"cannot update {' '.join(fields.values())}: {error}")
+            self.planner.on_updated(key, update, self._clock())
+
         try:
-            await for_each(list(self._moves.pending), self._write)
+            await for_each(() if self._is_dry else plan.updates, update_one)
+            self._progress.solved(("update", side.title))
         except FAILURES as error:
-            self._progress.problem("moves", f"cannot update the instances that move: {error}")
-        else:
-            self._progress.solved("moves")
-        sources: SideLists = dict.fromkeys(lists)
-        targets: SideLists = dict.fromkeys(lists)
-        sides: tuple[RegistrySource, ...] = (nacos, ours)
-        for side, (source, target) in zip(sides, edited, strict=True):
-            if lists[side] is not None:
-                sources[side], targets[side] = source, target
-        return sources, targets
+            text = f"cannot update the instances that move: {error}"
+            self._progress.problem(("update", side.title), text)
 
-    async def _read_both(self, *, must_read: bool, is_first: bool) -> SideLists:
-        if must_read or is_first:
-            await self._include_our_namespaces()
-        return await super()._read_both(must_read=must_read, is_first=is_first)
-
-    def _report_switch(self, now_s: float) -> None:
-        is_switching = self._moves.is_switching(now_s)
+    def _report_switch(self) -> None:
+        is_switching = self.planner.switches.is_switching(self._clock())
         if is_switching and not self._was_switching:
             self._progress.note(
                 "instances are changing sides, or many have vanished; the copies of those that"
                 " vanish now stay for the time of --hold"
             )
-        self._was_switching = is_switching
-
-    async def _write(self, key: ServiceAddress) -> None:
-        write = self._moves.pending[key]
-        try:
-            await (self._hand_over(write) if isinstance(write, HandOver) else self._carry(write))
-        except FAILURES as error:
-            if is_outage(error):
-                raise
-            self._progress.note(f"cannot update {key.service} {key.host}:{key.port}: {error}")
-        del self._moves.pending[key]
-
-    async def _hand_over(self, write: HandOver) -> None:
-        await self.nacos.hand_over(write.original)
-        removal = RemoveCopy(write.original, has_moved=True)
-        self.directions[1].mirror.on_applied(removal, asyncio.get_running_loop().time())
-        detail = "no longer a copy; it stays if its client sends heartbeats there"
-        self._print(self.nacos.title, write.original, detail)
-
-    async def _carry(self, write: CarryChanges) -> None:
-        side = self.nacos if write.is_to_nacos else self.ours
-        await side.carry(write.arrived, write.wanted)
-        old, new = write.arrived.instance, write.wanted.instance
-        changes = [f"metadata {key}" for key, _ in new.metadata.items() - old.metadata.items()]
-        if new.weight != old.weight:
-            changes.append(f"weight {new.weight:g}")
-        if new.enabled != old.enabled:
-            changes.append("enabled" if new.enabled else "out of service")
-        self._print(side.title, write.arrived, f"as before its move: {', '.join(sorted(changes))}")
-
-    def _print(self, title: str, each: PlacedInstance, detail: str) -> None:
-        fields = {"service": each.service, "address": each.instance.address}
-        self._progress.change("change", title, fields, detail)
-
-    async def _apply(
-        self, direction: BridgeDirection, changes: Sequence[CopyChange], why_removed: str = ""
-    ) -> None:
-        if self._was_switching and sum(map(_is_double, changes)) > _DOUBLES_MAX:
-            changes = [each for each in changes if not _is_double(each)]
-
-        def urgency(change: CopyChange) -> tuple[bool, bool, bool]:
-            is_refused = (direction.target.title, change.copy.key) in self._refused
-            # The registration that such a client has left behind is about to become unhealthy.
-            can_wait = as_placed(change.copy).lifespan is not Lifespan.HEARTBEATS
-            return is_refused, _is_double(change), can_wait
-
-        changes, clock = sorted(changes, key=urgency), asyncio.get_running_loop().time
-        if direction.target is not self.nacos or why_removed or self._is_dry or not changes:
-            await super()._apply(direction, changes, why_removed)
-            return
-        until_s = clock() + _WRITING_S_MAX
-        for at in range(0, min(len(changes), _NACOS_WRITES_MAX), _WRITES_PER_BATCH):
-            await super()._apply(direction, changes[at : at + _WRITES_PER_BATCH])
-            if clock() >= until_s:
-                break
-
-
-def _is_double(change: CopyChange) -> bool:
-    return isinstance(change, RemoveCopy) and change.has_moved
-
-
-def _all_placed(listed: Sequence[SideInstance] | None) -> list[PlacedInstance] | None:
-    return None if listed is None else list(map(as_placed, listed))
+        self._was_switching, way_back = is_switching, self.planner.switches.way_back
+        if way_back.remaining_s:
+            self._progress.problem(
+                "stranded",
+                f"{len(way_back.stranded)} instances have left ss-govern and have not arrived at"
+                f" Nacos. They stay listed for another {way_back.remaining_s:.0f} s (--keep);"
+                " switch the balancer forward to ss-govern again",
+            )
+        else:
+            self._progress.solved("stranded", "no stranded instances are kept any longer")

@@ -14,13 +14,10 @@ from ssgovern.bridges.migrate.mirror import RemoveCopy
 from ssgovern.bridges.migrate.nacos import records
 from ssgovern.bridges.migrate.nacos.bridge_tasks import NacosMove
 from ssgovern.bridges.migrate.nacos.our_items import OurItems
-from ssgovern.bridges.migrate.nacos.switches import Lifespan, PlacedInstance
-from ssgovern.bridges.migrate.nacos.their_instances import as_placed
-from ssgovern.bridges.migrate.progress import BridgeProgress
+from ssgovern.bridges.migrate.nacos.values import Lifespan, PlacedInstance, as_placed
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.protocols.nacos.document import DEFAULT_CLUSTER
 from ssgovern.protocols.nacos.service_settings import settings_item
-from ssgovern.server.api.cluster_client import ClusterClient
 
 _STOP_S_MAX, _POLL_S = 60.0, 0.2
 """The session of a bridge that has been killed ends well within this time."""
@@ -36,22 +33,22 @@ async def require_known(move: NacosMove) -> None:
         )
 
 
-async def wait_for_bridges(move: NacosMove, progress: BridgeProgress) -> bool:
+async def wait_for_bridges(move: NacosMove) -> bool:
     """Wait until no bridge of this move runs. Return False if one keeps running."""
     deadline_s = asyncio.get_running_loop().time() + _STOP_S_MAX
     while await move.register.count_running():
-        progress.problem("running", "waiting for the bridge to stop")
+        move.progress.problem("running", "waiting for the bridge to stop")
         if asyncio.get_running_loop().time() > deadline_s:
             return False
         await asyncio.sleep(_POLL_S)
-    progress.solved("running")
+    move.progress.solved("running")
     return True
 
 
-async def adopt_persistent(move: NacosMove, client: ClusterClient, progress: BridgeProgress) -> int:
+async def adopt_persistent(move: NacosMove) -> int:
     """Turn the copies of Nacos's persistent instances into our own; return their number."""
-    ours, origin = move.bridge.ours, move.register.origin
-    items = OurItems(client, move.bridge.nacos.names, origin)
+    ours, origin = move.cycle.ours, move.register.origin
+    items = OurItems(move.client, move.cycle.nacos.names, origin)
     listed = [own_copy(each, origin) for each in await ours.read(NameFilter())]
     copies = [
         it for it in map(as_placed, filter(None, listed)) if it.lifespan is Lifespan.PERSISTENT
@@ -64,9 +61,9 @@ async def adopt_persistent(move: NacosMove, client: ClusterClient, progress: Bri
         if not await ours.adopt(copy, is_probed=is_probed):
             detail += "; the nodes may not probe its address, so its health stays as it is"
         fields = {"service": copy.service, "address": copy.instance.address}
-        progress.change("add", ours.title, fields, detail)
+        move.progress.change("add", ours.title, fields, detail)
         await ours.remove(copy)
-        progress.instance(ours.title, RemoveCopy(copy, has_moved=True))
+        move.progress.instance(ours.title, RemoveCopy(copy, has_moved=True))
 
     await for_each(copies, adopt)
     return len(copies)

@@ -18,11 +18,11 @@ from ssgovern.bridges.migrate.nacos import records
 from ssgovern.bridges.migrate.nacos.agreement import ItemFlow, difference, flow_of, is_mass_deletion
 from ssgovern.bridges.migrate.nacos.cycle import NacosCycle
 from ssgovern.bridges.migrate.nacos.ledger import AgreementLedger
-from ssgovern.bridges.migrate.nacos.one_group import CIPHER
+from ssgovern.bridges.migrate.nacos.left_behind import our_namespaces
 from ssgovern.bridges.migrate.nacos.our_items import OurItem, OurItems
-from ssgovern.bridges.migrate.nacos.their_instances import shown
 from ssgovern.bridges.migrate.nacos.their_items import TheirItems
-from ssgovern.bridges.migrate.nacos.values import ItemState, LeftBehind
+from ssgovern.bridges.migrate.nacos.translation import CIPHER
+from ssgovern.bridges.migrate.nacos.values import ItemState, LeftBehind, shown
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import FAILURES, REQUESTS_AT_ONCE, NameFilter, for_each
 from ssgovern.errors import RevisionConflictError
@@ -57,17 +57,17 @@ class ItemExchange:
 
     def __init__(
         self,
-        bridge: NacosCycle,
+        cycle: NacosCycle,
         client: ClusterClient,
         wanted: NameFilter,
         progress: BridgeProgress,
         *,
         is_dry: bool = False,
     ) -> None:
-        self._bridge, self._wanted, self._progress, self._is_dry = bridge, wanted, progress, is_dry
-        self._names, origin = bridge.nacos.names, bridge.directions[0].mirror.origin
-        self._writes_nacos = len(bridge.directions) > 1
-        self._theirs, self._ours = TheirItems(bridge.nacos), OurItems(client, self._names, origin)
+        self._cycle, self._wanted, self._progress, self._is_dry = cycle, wanted, progress, is_dry
+        self._names, origin = cycle.nacos.names, cycle.directions[0].mirror.origin
+        self._writes_nacos = len(cycle.directions) > 1
+        self._theirs, self._ours = TheirItems(cycle.nacos), OurItems(client, self._names, origin)
         self._ledger = AgreementLedger(client, origin)
         self._namespaces: dict[str, None] = {}
         self._seen: dict[ServiceKey, _Seen] = {}
@@ -87,7 +87,7 @@ class ItemExchange:
 
     async def step(self) -> bool:
         """Compare both sides once and copy the changes; return whether both could be reached."""
-        if not self._bridge.nacos.has_read:
+        if not self._cycle.nacos.has_read:
             return False
         try:
             await self._compare()
@@ -98,10 +98,10 @@ class ItemExchange:
         return True
 
     async def _compare(self) -> None:
-        nacos = self._bridge.nacos
-        self._namespaces |= dict.fromkeys(self._names.namespace(it.id) for it in nacos.namespaces)
-        self._namespaces |= self._bridge.ours.namespaces
+        self._namespaces |= dict.fromkeys(our_namespaces(self._cycle.nacos.ids, self._names))
+        self._namespaces |= self._cycle.ours.namespaces
         theirs = await self._theirs.listing(self._namespaces)
+        self._namespaces |= dict.fromkeys(key.namespace for key in theirs)
         ours = await self._ours.listing(list(self._namespaces))
         listed = {
             key: _Seen(theirs.get(key), ours.get(key, 0), self._theirs.lacks_service(key))

@@ -6,7 +6,13 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 
 from ssgovern import limits
-from ssgovern.bridges.migrate.nacos.values import ItemState, LeftBehind, NacosKey, NacosService
+from ssgovern.bridges.migrate.nacos.values import (
+    LITERAL_PUBLIC,
+    ItemState,
+    LeftBehind,
+    NacosKey,
+    NacosService,
+)
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.copies import origin_of
@@ -14,10 +20,7 @@ from ssgovern.model.names import LINK_REPORTS_GROUP, SYSTEM_NAMESPACE
 from ssgovern.protocols.nacos.names import NACOS_GROUP, NAMESPACES_GROUP, PUBLIC, NacosNames
 from ssgovern.sdk.configuration.content import check_size
 
-UNSEEN = (
-    "releases by tag, and beta releases of items without a regular version",
-    "items in a namespace that nobody has created, and on Nacos 3 also its services",
-)
+UNSEEN = "releases by tag, and beta releases of items without a regular version"
 """What no interface of Nacos lists."""
 
 
@@ -29,8 +32,9 @@ def our_keys(
     left = []
     # If two names become one, the usual spelling is carried.
     for key in sorted(keys, key=lambda it: (it.namespace != PUBLIC, it.group != NACOS_GROUP)):
+        namespace = PUBLIC if key.namespace == LITERAL_PUBLIC else key.namespace
         try:
-            ours = names.item(*key).key
+            ours = names.item(namespace, key.group, key.name).key
         except InvalidArgumentError as error:
             left.append(LeftBehind("name", str(key), error.message, "rename it in Nacos"))
             continue
@@ -41,6 +45,11 @@ def our_keys(
             problem = f"it has the same name in ss-govern as {first}"
             left.append(LeftBehind("name-clash", str(key), problem, "rename one of them in Nacos"))
     return found, left
+
+
+def our_namespaces(ids: Iterable[str], names: NacosNames) -> list[str]:
+    """Return our names of those namespaces of Nacos that can have one."""
+    return [key.namespace for key in our_keys((NacosKey(it, "a", "a") for it in ids), names)[0]]
 
 
 def is_reserved(key: ServiceKey, *, is_item: bool) -> bool:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, NamedTuple
+from pathlib import Path
+from typing import Any
 
 import click
 
@@ -11,14 +12,16 @@ from ssgovern import limits
 from ssgovern.bridges.migrate.group_bridge import fail
 from ssgovern.bridges.migrate.nacos import ending
 from ssgovern.bridges.migrate.nacos.bridge_tasks import MoveOptions, NacosMove
-from ssgovern.bridges.migrate.nacos.check.final import obstacles_to_finish
+from ssgovern.bridges.migrate.nacos.check.steps import NacosCheck
 from ssgovern.bridges.migrate.nacos.client import OldNacosClient
-from ssgovern.bridges.migrate.nacos.one_group import SILENCE_S_MAX
+from ssgovern.bridges.migrate.nacos.translation import SILENCE_S_MAX
 from ssgovern.bridges.migrate.nacos.users.tokens import stop_issuing
 from ssgovern.bridges.migrate.options import (
     NACOS_DEFAULTS,
+    access_log_option,
     check_bridge_name,
     login_options,
+    name_option,
     open_old,
     patterns_option,
     seconds_option,
@@ -33,20 +36,6 @@ from ssgovern.cli.output import counted
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.protocols.nacos.names import BRIDGE_HEADER
 from ssgovern.server.api.cluster_client import ClusterClient
-
-_name_option = click.option(
-    "--name",
-    default="",
-    help="Bridges with the same name share their copies.  [default: from the URL]",
-)
-
-
-class _Opened(NamedTuple):
-    move: NacosMove
-    client: ClusterClient
-    server: OldNacosClient
-    credentials: str
-    progress: BridgeProgress
 
 
 @click.command("bridge")
@@ -70,7 +59,8 @@ class _Opened(NamedTuple):
     "--ttl", 120.0, limits.LEASE_TTL_MS_MIN / 1000, SILENCE_S_MAX, "How long copies outlive it."
 )
 @seconds_option("--hold", 45.0, 0, 86_400, "Delay of removals in a switch, or after an outage.")
-@_name_option
+@seconds_option("--keep", 1800.0, 0, 86_400, "How long instances stay if a switch back fails.")
+@name_option
 @login_options
 @client_command
 async def bridge(target: Target, /, url: str, *, remove_copies: bool, **given: Any) -> int:
@@ -79,7 +69,7 @@ async def bridge(target: Target, /, url: str, *, remove_copies: bool, **given: A
     Carries all namespaces and groups in both directions: instances, configuration, beta releases
     and services' settings. Runs until `migrate finish` or Ctrl-C.
 
-    URL names Nacos's own servers, separated by commas, and not the balancer that you will switch.
+    URL names all of Nacos's own servers, with commas, and not the balancer that you will switch.
     The bridge needs an administrator's login at Nacos, and an admin's token here. --namespace is
     the nodes' nacos.namespace, which stands for Nacos's `public`.
 
@@ -92,7 +82,7 @@ async def bridge(target: Target, /, url: str, *, remove_copies: bool, **given: A
     options = MoveOptions(**given)
     is_single = options.dry_run or remove_copies
     if is_single:
-        options = options._replace(hold=0.0)
+        options = options._replace(hold=0.0, keep=0.0)
     work = _remove_copies if remove_copies else _dry_run if options.dry_run else _keep_in_step
     return await _run(target, url, login, options, work, with_time=not is_single)
 
@@ -103,11 +93,12 @@ async def bridge(target: Target, /, url: str, *, remove_copies: bool, **given: A
     "--force", is_flag=True, help="Finish although Nacos has clients, differs, or does not answer."
 )
 @click.option("--dry-run", is_flag=True, help="Only tell whether the move can be finished.")
-@_name_option
+@access_log_option
+@name_option
 @login_options
 @client_command
 async def finish(
-    target: Target, /, url: str, name: str, *, force: bool, dry_run: bool, **login: str | None
+    target: Target, /, url: str, name: str, *, force: bool, dry_run: bool, **given: Any
 ) -> int:
     """End the move from Nacos. You cannot go back afterwards.
 
@@ -115,25 +106,27 @@ async def finish(
     makes Nacos's persistent instances our own, removes the other copies on both sides, and stops
     issuing tokens that Nacos accepts. Give it the same URL and --name as `migrate bridge`.
 
+    Only fresh access logs of all servers show the clients that poll over HTTP, such as APISIX.
+
     \b
     Examples:
       ss-govern migrate finish http://nacos-1:8848 --credentials-file nacos.txt --dry-run
-      ss-govern migrate finish http://nacos-1:8848 --credentials-file nacos.txt
+      ss-govern migrate finish http://nacos-1:8848 --credentials-file nacos.txt --access-log logs
     """
 
-    async def work(opened: _Opened) -> int:
-        move, progress = opened.move, opened.progress
+    async def work(move: NacosMove) -> int:
+        progress = move.progress
         await ending.require_known(move)
         was_finished = await move.register.is_finished()
-        if not was_finished and await _count_obstacles(target, opened, force=force) and not force:
+        if not (was_finished or await _may_finish(move, given["logs"], force=force)):
             progress.note("nothing was changed; fix this and try again, or finish with --force")
             return EXIT_FAILED
         if dry_run:
             progress.note("the move is finished" if was_finished else "the move can be finished")
             return EXIT_OK
-        return await _finish(opened)
+        return await _finish(move)
 
-    files = login["credentials_file"], login["old_ca"]
+    files = given["credentials_file"], given["old_ca"]
     return await _run(target, url, files, MoveOptions(name), work, with_time=False)
 
 
@@ -142,7 +135,7 @@ async def _run(
     url: str,
     files: tuple[str | None, str | None],
     options: MoveOptions,
-    work: Callable[[_Opened], Awaitable[int]],
+    work: Callable[[NacosMove], Awaitable[int]],
     *,
     with_time: bool,
 ) -> int:
@@ -159,7 +152,7 @@ async def _run(
             await move.register.is_finished()
         except PermissionDeniedError:
             raise PermissionDeniedError("this command needs a token with the role admin") from None
-        return await work(_Opened(move, client, server, credentials, progress))
+        return await work(move)
     except OldRegistryError as error:
         return fail(error, as_json=target.json)
     finally:
@@ -167,64 +160,70 @@ async def _run(
         await client.close()
 
 
-async def _keep_in_step(opened: _Opened) -> int:
-    move, progress = opened.move, opened.progress
+async def _keep_in_step(move: NacosMove) -> int:
+    progress = move.progress
     await move.register.enter()
     if await move.register.is_finished():
         progress.note(f"the move from {move.register.origin} is finished, so no bridge may run")
         return EXIT_FAILED
-    progress.note(f"keeping all of Nacos at {opened.server.http.servers[0]} in step; Ctrl-C stops")
+    progress.note(f"keeping all of Nacos at {move.nacos.http.servers[0]} in step; Ctrl-C stops")
     why = "the move is finished"
     if await until_stopped(move.run()) != EXIT_OK:
         why = "the copies expire after --ttl unless a bridge runs"
-    progress.note(f"stopped after {counted(opened.server.requests, 'request')} to Nacos; {why}")
+    requests = counted(move.nacos.session.requests, "request")
+    progress.note(f"stopped after {requests} to Nacos; {why}")
     return EXIT_OK
 
 
-async def _dry_run(opened: _Opened) -> int:
-    await opened.move.compare_once()
-    opened.progress.note(opened.move.summary())
-    return EXIT_FAILED if opened.progress.problems else EXIT_OK
+async def _dry_run(move: NacosMove) -> int:
+    await move.compare_once()
+    changes, problems = move.progress.changes, move.progress.problems
+    move.progress.note(f"{counted(changes, 'change')} to make, {counted(problems, 'problem')}")
+    return EXIT_FAILED if problems else EXIT_OK
 
 
-async def _remove_copies(opened: _Opened) -> int:
-    move, progress = opened.move, opened.progress
+async def _remove_copies(move: NacosMove) -> int:
+    progress = move.progress
     await ending.require_known(move)
     # A wrong password or address must fail before anything is removed.
-    await opened.server.is_v3()
-    if not await ending.wait_for_bridges(move, progress):
+    await move.nacos.connect(any_version=True)
+    if not await ending.wait_for_bridges(move):
         raise click.UsageError("a bridge is running, and would write the copies again; stop it")
-    await move.bridge.remove_copies()
+    await move.cycle.remove_copies()
     if not (progress.problems or move.is_dry):
         await move.register.remove_report()
     progress.note(f"{counted(progress.changes, 'change')}; configuration stays on both sides")
     return EXIT_FAILED if progress.problems else EXIT_OK
 
 
-async def _count_obstacles(target: Target, opened: _Opened, *, force: bool) -> int:
-    opened.progress.note("comparing both sides")
+async def _may_finish(move: NacosMove, logs: tuple[Path, ...], *, force: bool) -> bool:
+    move.progress.note("comparing both sides")
     try:
-        # Through the bridge's own connection first, which our Nacos port refuses.
-        await opened.server.is_v3()
-        obstacles = await obstacles_to_finish(target, opened.server.http, opened.credentials)
+        # This comes first, because our Nacos port refuses it with the clearest message.
+        await move.nacos.connect()
+        check = NacosCheck(move.nacos, move.cycle.nacos.names, move.client, logs)
+        obstacles = await check.obstacles_to_finish(move.progress.note)
     except OldRegistryError as error:
         if not force:
             raise
         obstacles = [str(error)]
+    if (report := (await move.register.reports()).get(move.register.origin)) and report.stranded:
+        # Both sides have their copies, so the comparison finds no difference.
+        obstacles.append(f"{report.stranded} instances are on neither side; switch forward again")
     for each in obstacles:
-        opened.progress.note(f"{'ignored' if force else 'cannot finish'}: {each}")
-    return len(obstacles)
+        move.progress.note(f"{'ignored' if force else 'cannot finish'}: {each}")
+    return force or not obstacles
 
 
-async def _finish(opened: _Opened) -> int:
-    move, client, progress = opened.move, opened.client, opened.progress
+async def _finish(move: NacosMove) -> int:
+    progress = move.progress
     await move.register.note_finished()
-    if not await ending.wait_for_bridges(move, progress):
+    if not await ending.wait_for_bridges(move):
         raise click.ClickException("a bridge still runs; stop it, and run this command again.")
-    adopted = await ending.adopt_persistent(move, client, progress)
-    progress.note(await stop_issuing(await client.registry()))
+    adopted = await ending.adopt_persistent(move)
+    progress.note(await stop_issuing(await move.client.registry()))
     try:
-        await move.bridge.remove_copies()
+        await move.cycle.remove_copies()
     except OldRegistryError as error:
         progress.note(f"the copies in Nacos stay until they expire: {error}")
     if progress.problems:

@@ -9,12 +9,12 @@ from collections.abc import Sequence
 from dataclasses import replace
 
 from ssgovern.bridges.migrate.copies import MARKS, SideInstance
-from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.bridges.migrate.nacos.left_behind import is_reserved
-from ssgovern.bridges.migrate.nacos.switches import Lifespan, PlacedInstance
-from ssgovern.bridges.migrate.nacos.their_instances import as_placed, shown
+from ssgovern.bridges.migrate.nacos.planner import OUR_TRAITS
+from ssgovern.bridges.migrate.nacos.values import Lifespan, PlacedInstance, as_placed, shown
 from ssgovern.bridges.migrate.sides.ours import OurSide
 from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
+from ssgovern.capabilities.clients.listing import lost_connections
 from ssgovern.cli.doctor.visit import namespaces_of, stored_instances
 from ssgovern.errors import InvalidArgumentError, RevisionConflictError
 from ssgovern.model import ServiceKey, Status, instance_id
@@ -35,12 +35,14 @@ _MARK_KEPT_MS = 60_000
 class OurInstances(OurSide):
     """Lists our instances as Nacos's clients see them, and holds the copies of Nacos's."""
 
-    traits = TargetTraits(ids_move=False)
+    traits = OUR_TRAITS
 
     def __init__(self, client: ClusterClient, public: str, *, ttl_s: float, timeout_s: float):
         super().__init__(client, public, "", ttl_s=ttl_s, timeout_s=timeout_s)
         self.namespaces: dict[str, None] = {}
         """All that have had services. A node that does not answer leaves its own out of a list."""
+        self.lost: set[str] = set()
+        """The connections that have ended, and whose instances the nodes are about to remove."""
 
     async def find_namespaces(self) -> list[str]:
         """Update `namespaces`, and return them."""
@@ -54,6 +56,8 @@ class OurInstances(OurSide):
         """Return the instances of the wanted services. Only changed services are read again."""
         known, self._unchanged = self._unchanged, {}
         registry = await self._cluster_client.registry()
+        # Before the lists, so that no lost connection is forgotten while its instance is listed.
+        self.lost = await lost_connections(self._cluster_client)
 
         async def list_one(namespace: str) -> list[ServiceSummary]:
             return await (await self._cluster_client.registry(namespace)).services()
@@ -140,7 +144,7 @@ class OurInstances(OurSide):
 
 def _placed(place: ServiceKey, stored: model_pb2.Instance) -> PlacedInstance:
     instance = instance_from_wire(stored)
-    is_copy, lifespan = bool(origin_of(instance)), Lifespan.OTHER
+    is_copy, lifespan, holder = bool(origin_of(instance)), Lifespan.OTHER, ""
     if not is_copy:
         healthy, enabled = document.is_healthy(stored), document.is_enabled(stored)
         if not (healthy or is_unclaimed(instance)):
@@ -151,9 +155,15 @@ def _placed(place: ServiceKey, stored: model_pb2.Instance) -> PlacedInstance:
         if not document.is_ephemeral(stored):
             lifespan = Lifespan.PERSISTENT
         else:
-            is_held = bool(document.extras_of(stored).holder)
-            lifespan = Lifespan.CONNECTION if is_held else Lifespan.HEARTBEATS
+            holder = document.extras_of(stored).holder
+            lifespan = Lifespan.CONNECTION if holder else Lifespan.HEARTBEATS
     ip, silence_s = document.ip_of(stored), stored.lease_ms / 1000 or 15.0
     return PlacedInstance(
-        shown(place), instance, place=place, lifespan=lifespan, ip=ip, silence_s=silence_s
+        shown(place),
+        instance,
+        place=place,
+        lifespan=lifespan,
+        ip=ip,
+        silence_s=silence_s,
+        connection=holder,
     )

@@ -11,7 +11,7 @@ from ssgovern.bridges.migrate.item_steps import comment_for
 from ssgovern.bridges.migrate.nacos import records
 from ssgovern.bridges.migrate.nacos.agreement import regular
 from ssgovern.bridges.migrate.nacos.left_behind import is_reserved
-from ssgovern.bridges.migrate.nacos.reader import sorted_list
+from ssgovern.bridges.migrate.nacos.translation import sorted_list
 from ssgovern.bridges.migrate.nacos.values import GreyRelease, ItemState
 from ssgovern.bridges.migrate.sides.side import for_each
 from ssgovern.capabilities.configuration.items_for import or_text

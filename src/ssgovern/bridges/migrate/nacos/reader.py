@@ -1,4 +1,4 @@
-"""Reads a whole Nacos, through v1 or through Nacos 3's admin interface. It changes nothing.
+"""Reads a whole Nacos's services and items. It changes nothing.
 
 One request lists a namespace's instances, and one lists 500 of its items. Other properties take
 requests for each service or item. They are read when it is new or has changed, and otherwise for a
@@ -9,20 +9,17 @@ Invariant: a method returns everything or raises OldRegistryError; a result is n
 
 from __future__ import annotations
 
-import hashlib
-import json
 from collections.abc import Iterable
 from itertools import islice
 from typing import Any
 
+from ssgovern.bridges.migrate.nacos.api_versions import NacosRoute
 from ssgovern.bridges.migrate.nacos.client import OldNacosClient
-from ssgovern.bridges.migrate.nacos.one_group import CIPHER, nacos_instance
+from ssgovern.bridges.migrate.nacos.translation import nacos_instance, nacos_item
 from ssgovern.bridges.migrate.nacos.values import (
-    GreyRelease,
     ItemState,
     NacosHost,
     NacosKey,
-    NacosNamespace,
     NacosService,
     ServiceDetail,
 )
@@ -32,56 +29,32 @@ from ssgovern.bridges.migrate.sides.shapes import (
     objects_in,
     pairs_in,
     text_in,
-    unexpected,
 )
 from ssgovern.bridges.migrate.sides.side import for_each
 from ssgovern.model.copies import MARKS, ORIGIN
 from ssgovern.model.hosts import without_brackets
-from ssgovern.protocols.nacos.names import PUBLIC
 from ssgovern.protocols.nacos.service_settings import NO_CHECKER
 
 IN_TURN = 20
 """How many unchanged services, or items, one call reads again in detail."""
 _ONE_PAGE = {"pageNo": "1", "pageSize": "1000000"}
 """Pages of services would overlap or leave gaps, because Nacos cuts them from a changing set."""
-_PAGE_SIZE, _PAGES_MAX = 500, 1_000
 _ITEM_LISTINGS_AT_ONCE = 2
 """Nacos 3 answers 503 if four listings of items already wait, and its console shares that queue."""
 _CHANGING = ("content", "md5", "appName")
-_NOT_FOUND_V3 = b"20004"
 
 
 class NacosReader:
-    """Reads one Nacos. A new reader's first call of each method reads everything afresh."""
+    """Needs a connected client. The first call of each method reads everything afresh."""
 
-    def __init__(self, server: OldNacosClient) -> None:
-        self.server = server
+    def __init__(self, client: OldNacosClient) -> None:
+        self.client = client
         self._hosts: dict[NacosKey, tuple[object, tuple[NacosHost, ...]]] = {}
         """Each service's latest listing, and the instances in it, which are costly to build."""
         self._details: dict[NacosKey, ServiceDetail] = {}
         """In the order in which they were read, as is `_items`."""
         self._items: dict[NacosKey, ItemState] = {}
         self._rows: dict[NacosKey, object] = {}
-
-    async def namespaces(self) -> list[NacosNamespace]:
-        """Return `public`, the created namespaces, and before Nacos 3 all that have services."""
-        is_v3 = await self.server.is_v3()
-        path = "/v3/admin/core/namespace/list" if is_v3 else "/v1/console/namespaces"
-        found = {PUBLIC: NacosNamespace(PUBLIC)}
-        for row in objects_in(await self.server.get(path), "namespaces"):
-            id_ = text_in(row.get("namespace")) or PUBLIC
-            name, text = text_in(row.get("namespaceShowName")), text_in(row.get("namespaceDesc"))
-            found.setdefault(id_, NacosNamespace(id_, name or id_, text, is_created=True))
-        if not is_v3:
-            # The pattern matches no service, so the answer has only the namespaces.
-            answer = await self.server.send("GET", "/v1/ns/service/names", {"expr": "@@@"})
-            if answer.status != 404:
-                names = object_in(self.server.data_of(answer), "names")
-                # Some versions of Nacos 2 misspell the key.
-                used = names.get("services", names.get("META-INF/services"))
-                for id_ in filter(None, object_in(used, "names")):
-                    found.setdefault(id_, NacosNamespace(id_))
-        return list(found.values())
 
     async def services(self, namespaces: Iterable[str]) -> list[NacosService]:
         """Return the services of some namespaces, in all groups."""
@@ -104,11 +77,8 @@ class NacosReader:
         self, namespace: str
     ) -> dict[NacosKey, tuple[object, tuple[NacosHost, ...]]]:
         query = {"namespaceId": namespace, "withInstances": "true", **_ONE_PAGE}
-        if await self.server.is_v3():
-            page = await self.server.get("/v3/admin/ns/service/list", query)
-            rows = object_in(page, "services").get("pageItems")
-        else:
-            rows = await self.server.get("/v1/ns/catalog/services", query)
+        page = await self.client.get(NacosRoute.SERVICES, query)
+        rows = page.get("pageItems") if isinstance(page, dict) else page
         found = {}
         for row in objects_in(rows, "services"):
             name = text_in(row.get("serviceName")).rpartition("@@")[2]
@@ -119,27 +89,16 @@ class NacosReader:
 
     async def detail(self, key: NacosKey) -> ServiceDetail | None:
         """Read a service's properties afresh; None if Nacos does not have the service."""
-        is_v3 = await self.server.is_v3()
-        names = service_names(key, is_v3=is_v3)
-        path = "/v3/admin/ns/service" if is_v3 else "/v1/ns/service"
-        answer = await self.server.send("GET", path, names)
-        is_missing = b"not found" in answer.body or b"not exist" in answer.body
-        if answer.status != 200 and is_missing:
+        if (row := await self.client.find(NacosRoute.SERVICE, key.of_service())) is None:
             self._details.pop(key, None)
             return None
-        row = object_in(self.server.data_of(answer), "service")
-        is_persistent = row.get("ephemeral") is False
+        is_persistent = object_in(row, "service").get("ephemeral") is False
         hosts = self._hosts.get(key, ((), ()))[1]
-        if hosts and not is_v3:
-            query = names | {"clusterName": hosts[0].instance.zone or "DEFAULT"}
-            query |= {"pageNo": "1", "pageSize": "1"}
-            answer = await self.server.send("GET", "/v1/ns/catalog/instances", query)
-            if answer.status == 200:
-                page = object_in(self.server.data_of(answer), "instances")
-                first = objects_in(page.get("list"), "instances")
+        if hosts and self.client.api.request(NacosRoute.FIRST_INSTANCE):
+            query = key.of_service() | {"clusterName": hosts[0].instance.zone or "DEFAULT"}
+            if (page := await self.client.find(NacosRoute.FIRST_INSTANCE, query)) is not None:
+                first = objects_in(object_in(page, "instances").get("list"), "instances")
                 is_persistent = any(each.get("ephemeral") is False for each in first)
-            elif b"not found" not in answer.body:
-                self.server.http.checked(answer)
         selector, checkers = pairs_in(row.get("selector")).get("type", ""), _checkers(row)
         self._details.pop(key, None)
         self._details[key] = ServiceDetail(
@@ -168,65 +127,23 @@ class NacosReader:
 
     async def _list_items(self, namespace: str) -> dict[NacosKey, object]:
         """Return a value for each item that changes with its content."""
-        is_v3 = await self.server.is_v3()
-        path = "/v3/admin/cs/config/list" if is_v3 else "/v1/cs/configs"
-        query = item_names(NacosKey(namespace, "", ""), is_v3=is_v3)
-        query |= {"search": "accurate", "pageSize": str(_PAGE_SIZE)}
-        found: dict[NacosKey, object] = {}
-        for number in range(1, _PAGES_MAX):
-            page = object_in(await self.server.get(path, query | {"pageNo": str(number)}), "items")
-            rows, count = objects_in(page.get("pageItems"), "items"), len(found)
-            for row in rows:
-                group = text_in(row.get("groupName") or row.get("group"))
-                key = NacosKey(namespace, group, text_in(row.get("dataId")))
-                found[key] = hash(tuple(text_in(row.get(it)) for it in _CHANGING))
-            if len(rows) < _PAGE_SIZE or len(found) == count:
-                return found
-        raise unexpected("items")
+        rows = await self.client.pages(NacosRoute.ITEMS, NacosKey(namespace, "", "").of_item())
+        return {
+            NacosKey.of_row(namespace, row): hash(tuple(text_in(row.get(it)) for it in _CHANGING))
+            for row in objects_in(rows, "items")
+        }
 
     async def item(self, key: NacosKey) -> ItemState | None:
         """Read an item afresh; None if Nacos says that it does not exist."""
-        is_v3 = await self.server.is_v3()
         # The answer may be newer than the listed row, so that row no longer vouches for it.
         self._rows.pop(key, None)
-        names = item_names(key, is_v3=is_v3)
-        if is_v3:
-            answer = await self.server.send("GET", "/v3/admin/cs/config", names)
-            is_missing = answer.status == 404 and _NOT_FOUND_V3 in answer.body
-        else:
-            answer = await self.server.send("GET", "/v1/cs/configs", names | {"show": "all"})
-            is_missing = answer.status == 200 and not answer.body
-        if is_missing:
+        if (row := await self.client.find(NacosRoute.ITEM, key.of_item())) is None:
             self._items.pop(key, None)
             return None
-        row = object_in(self.server.data_of(answer), "item")
-        if is_v3:
-            answer = await self.server.send("GET", "/v3/admin/cs/config/beta", names)
-        else:
-            answer = await self.server.send("GET", "/v1/cs/configs", names | {"beta": "true"})
-        beta = None if answer.status == 404 else self.server.data_of(answer)
+        beta = await self.client.find(NacosRoute.BETA, key.of_item())
         self._items.pop(key, None)
-        self._items[key] = _item(key, row, beta)
+        self._items[key] = nacos_item(key.name, object_in(row, "item"), beta)
         return self._items[key]
-
-
-def service_names(key: NacosKey, *, is_v3: bool) -> dict[str, str]:
-    """Return the parameters that name a service."""
-    name = key.name if is_v3 else f"{key.group}@@{key.name}"
-    return {"namespaceId": key.namespace, "groupName": key.group, "serviceName": name}
-
-
-def item_names(key: NacosKey, *, is_v3: bool) -> dict[str, str]:
-    """Return the parameters that name an item."""
-    if is_v3:
-        return {"namespaceId": key.namespace, "groupName": key.group, "dataId": key.name}
-    tenant = "" if key.namespace == PUBLIC else key.namespace
-    return {"tenant": tenant, "group": key.group, "dataId": key.name}
-
-
-def sorted_list(text: str) -> tuple[str, ...]:
-    """Return the members of a list with commas, in an order that both sides agree on."""
-    return tuple(sorted({each.strip() for each in text.split(",")} - {""}))
 
 
 def _hosts(clusters: object) -> tuple[NacosHost, ...]:
@@ -255,40 +172,3 @@ def _checkers(service: dict[str, Any]) -> list[tuple[str, str]]:
             kind = "TCP on another port"
         found.append((text_in(each.get("name") or each.get("clusterName")), kind))
     return sorted(found)
-
-
-def _item(key: NacosKey, row: dict[str, Any], beta: object) -> ItemState:
-    if not isinstance(row.get("content"), str):
-        raise unexpected("content")
-    content, md5 = text_in(row["content"]).encode(), text_in(row.get("md5"))
-    data_key = text_in(row.get("encryptedDataKey"))
-    # Nacos's MD5 is that of the stored bytes, so it differs if Nacos has decrypted them.
-    is_as_stored = hashlib.md5(content, usedforsecurity=False).hexdigest() == md5
-    is_secret = key.name.startswith(CIPHER) and not (is_as_stored and data_key)
-    grey = None
-    if beta is not None:
-        release = object_in(beta, "beta release")
-        grey = GreyRelease(
-            text_in(release.get("content")).encode(),
-            sorted_list(text_in(release.get("betaIps")) or _addresses_in(release.get("grayRule"))),
-            "" if is_secret else text_in(release.get("encryptedDataKey")),
-        )
-    return ItemState(
-        content,
-        text_in(row.get("type")).lower() or "text",
-        text_in(row.get("desc")),
-        text_in(row.get("appName")),
-        ",".join(sorted_list(text_in(row.get("configTags")))),
-        "" if is_secret else data_key,
-        grey,
-        is_secret,
-        md5,
-        {name: text_in(row[name]) for name in ("use", "effect", "schema") if row.get(name)},
-    )
-
-
-def _addresses_in(rule: object) -> str:
-    try:
-        return text_in(object_in(json.loads(text_in(rule)), "beta release").get("expr"))
-    except (ValueError, RecursionError):
-        raise unexpected("beta release") from None

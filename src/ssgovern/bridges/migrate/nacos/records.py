@@ -38,7 +38,7 @@ def namespace_in(id_: str, record: ItemState) -> NacosNamespace:
     """The inverse of `namespace_record`. Raises InvalidArgumentError."""
     fields = _fields(record)
     name = fields.text("name") or id_
-    return NacosNamespace(id_, name, fields.text("description"), is_created=True)
+    return NacosNamespace(id_, name, fields.text("description"))
 
 
 def settings_in(record: ItemState | None) -> ServiceSettings:

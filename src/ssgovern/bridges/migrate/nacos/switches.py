@@ -8,7 +8,8 @@ lists that the two mirrors see:
 - An instance that has arrived at one side hides its leftover registration at the other, so that a
   copy is in place before the leftover ends.
 - When clients go back to Nacos, ours *stand in* for their registrations there, because a node
-  keeps a lost connection's instances for less time than it takes to see them in Nacos.
+  keeps a lost connection's instances for less time than it takes to see them in Nacos. If many
+  do not arrive, they stand in for up to `keep_s`; see `way_back.py`.
 
 A client of Nacos 1 sends heartbeats, and Nacos accepts them for a copy at its address. Such a
 client never registers again when it goes back, so its copy is *handed over*: it loses its marks,
@@ -17,19 +18,20 @@ and stays for as long as the client's heartbeats keep it.
 A busy Nacos can list a change a minute late, so an edit ends when a list shows its effect, or when
 no client has moved for a whole hold.
 
-Invariants: only originals are sources, so copies never loop. Every edit ends within four holds.
+Invariants: only originals are sources, so copies never loop. Every other edit ends within four
+holds.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, field, replace
-from enum import Enum
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
-from ssgovern.bridges.migrate.copies import ServiceAddress, SideInstance, is_portless
-from ssgovern.model import ServiceKey
+from ssgovern.bridges.migrate.copies import ServiceAddress, is_portless
+from ssgovern.bridges.migrate.nacos.values import Lifespan, PlacedInstance
+from ssgovern.bridges.migrate.nacos.way_back import WayBack, count_processes
 
 LINGER_S = 3.0
 """Within this time after a cut, the first clients of a switch have registered again."""
@@ -48,29 +50,6 @@ _SWEEP_S = 6.0
 """Nacos looks for missing heartbeats every 5 s."""
 
 
-class Lifespan(Enum):
-    """What keeps an instance registered."""
-
-    CONNECTION = "connection"
-    """A Nacos client's connection. Nacos's own lists do not tell this from heartbeats."""
-    HEARTBEATS = "heartbeats"
-    PERSISTENT = "persistent"
-    OTHER = "other"
-    """A client of another protocol than Nacos's."""
-
-
-@dataclass(frozen=True, slots=True)
-class PlacedInstance(SideInstance):
-    """An instance of any namespace and group. `service` is `NAMESPACE/GROUP/NAME`."""
-
-    place: ServiceKey = field(kw_only=True)
-    lifespan: Lifespan = field(kw_only=True)
-    ip: str = field(kw_only=True)
-    """The host as Nacos's clients see it: an IPv6 address may have brackets."""
-    silence_s: float = field(kw_only=True, default=15.0)
-    """After this time without a heartbeat, both sides call the instance unhealthy."""
-
-
 class CarryChanges(NamedTuple):
     """Repeat an operator's changes on an instance that has moved, and registered without them."""
 
@@ -78,11 +57,24 @@ class CarryChanges(NamedTuple):
     arrived: PlacedInstance
     wanted: PlacedInstance
 
+    def __str__(self) -> str:
+        old, new = self.arrived.instance, self.wanted.instance
+        changes = [f"metadata {key}" for key, _ in new.metadata.items() - old.metadata.items()]
+        if new.weight != old.weight:
+            changes.append(f"weight {new.weight:g}")
+        if new.enabled != old.enabled:
+            changes.append("enabled" if new.enabled else "out of service")
+        return f"as before its move: {', '.join(sorted(changes))}"
+
 
 class HandOver(NamedTuple):
     """Turn the copy in Nacos into a plain registration, which only its client keeps alive."""
 
     original: PlacedInstance
+    is_to_nacos: bool = True
+
+    def __str__(self) -> str:
+        return "no longer a copy; it stays if its client sends heartbeats there"
 
 
 class MirrorLists(NamedTuple):
@@ -103,7 +95,7 @@ class _Side:
     def __init__(self) -> None:
         self.listed: Sequence[PlacedInstance] = ()
         self.present: dict[ServiceAddress, PlacedInstance] = {}
-        self.is_known = False
+        self.listed_at_s = -math.inf
         self.gone: dict[ServiceAddress, _Timed] = {}
         """The instances that linger, as they were last seen."""
         self.failed: dict[ServiceAddress, _Timed] = {}
@@ -117,8 +109,8 @@ class _Side:
 
     def on_listed(self, listed: Sequence[PlacedInstance], now_s: float) -> list[PlacedInstance]:
         """Take a new list, and return the originals that are new or have become healthy."""
-        before, was_known = self.present, self.is_known
-        self.listed, self.present, self.is_known = listed, {}, True
+        before, was_known = self.present, self.listed_at_s > -math.inf
+        self.listed, self.present, self.listed_at_s = listed, {}, now_s
         for each in listed:
             if not each.origin and not is_portless(each.instance):
                 first = self.present.setdefault(each.key, each)
@@ -144,7 +136,8 @@ class _Side:
 class SwitchTracker:
     """Compares successive lists of both sides. All its state is soft."""
 
-    def __init__(self, hold_s: float, *, writes_nacos: bool = True) -> None:
+    def __init__(self, hold_s: float, keep_s: float, *, writes_nacos: bool = True) -> None:
+        self.way_back = WayBack(keep_s)
         self._hold_s = hold_s
         self._writes_nacos = writes_nacos
         self._nacos, self._ours = _Side(), _Side()
@@ -159,15 +152,35 @@ class SwitchTracker:
         """Whether instances have just moved, or many have vanished."""
         return now_s - max(self._nacos.left_at_s, self._ours.left_at_s) < _EVIDENCE_S
 
+    def explain(self, key: ServiceAddress, *, is_from_nacos: bool) -> str:
+        """Say why an address is in the edited source of one side, or why it is not."""
+        side, name = (self._nacos, "Nacos") if is_from_nacos else (self._ours, "ss-govern")
+        if key in self._stand_ins and (is_from_nacos or key not in side.present):
+            return "clients are going back to Nacos, and its client is expected there"
+        if key in self._handed:
+            return "its copy in Nacos was handed over to its client's heartbeats"
+        if key in side.carried:
+            return f"it has moved to {name}, and keeps an operator's changes"
+        if key in side.present:
+            return f"it has moved to {name}" if key in side.arrived else f"{name} lists it so"
+        if key in side.gone:
+            return f"it has just vanished from {name}, and may be moving"
+        return f"{name} no longer lists it, and it has not returned or moved in time"
+
     def on_listed(
         self,
         nacos: Sequence[PlacedInstance] | None,
         ours: Sequence[PlacedInstance] | None,
         now_s: float,
+        lost: Collection[str] = (),
     ) -> tuple[MirrorLists, MirrorLists]:
-        """Return the edited lists of Nacos and of ss-govern. None is a side that was unreadable."""
+        """Return the edited lists of Nacos and of ss-govern. None is a side that was not read.
+
+        `lost` are the connections that a balancer seems to have cut. Without a list of Nacos, its
+        source has only the stand-ins.
+        """
         new_there = [] if nacos is None else self._nacos.on_listed(nacos, now_s)
-        is_first = not self._ours.is_known
+        is_first = self._ours.listed_at_s == -math.inf
         new_here = [] if ours is None else self._ours.on_listed(ours, now_s)
         if is_first:
             new_here = self._arrived_unseen()
@@ -181,8 +194,10 @@ class SwitchTracker:
         self._expire(now_s)
         for side, other in ((self._nacos, self._ours), (self._ours, self._nacos)):
             self._release_lingering(side, other, now_s)
-        self._follow_way_back(now_s)
-        return self._lists_of_nacos(), self._lists_of_ours()
+        self._follow_way_back(lost, now_s)
+        self._keep_stranded(lost, now_s)
+        stand_ins = MirrorLists([each.instance for each in self._stand_ins.values()], [])
+        return stand_ins if nacos is None else self._lists_of_nacos(), self._lists_of_ours()
 
     def _arrived_unseen(self) -> list[PlacedInstance]:
         """Find the instances that came while no bridge ran: each is still beside its copy."""
@@ -196,9 +211,9 @@ class SwitchTracker:
 
     def _on_arrived(self, new: PlacedInstance, side: _Side, other: _Side, now_s: float) -> None:
         key = new.key
-        for each in (self._handed, self._stand_ins, self.pending, other.arrived):
+        for each in (self._handed, self.pending, other.arrived):
             each.pop(key, None)
-        before = other.gone.pop(key, None)
+        before = other.gone.pop(key, self._stand_ins.pop(key, None))
         if key in other.present:
             before = _Timed(other.present[key], now_s)
         if before is None or Lifespan.OTHER in (new.lifespan, before.instance.lifespan):
@@ -243,9 +258,9 @@ class SwitchTracker:
         for key in side.gone.keys() & other.present.keys():
             del side.gone[key]
         lost = [each for each, since_s in side.gone.values() if now_s - since_s < LINGER_S]
-        count = _count_processes(lost)
-        is_several = count > 1 and len({each.service for each in lost}) > 1
-        if is_several and count >= _SWITCH_SHARE * _count_processes(side.present.values()):
+        if _is_several(lost) and count_processes(lost) >= _SWITCH_SHARE * count_processes(
+            side.present.values()
+        ):
             side.left_at_s = now_s
         side.gone = {key: it for key, it in side.gone.items() if now_s < self._end_s(side, it)}
 
@@ -260,22 +275,24 @@ class SwitchTracker:
         latest_s = max(gone.since_s, side.left_at_s)
         return min(latest_s + self._hold_s, gone.since_s + _HOLDS_MAX * self._hold_s)
 
-    def _follow_way_back(self, now_s: float) -> None:
+    def _follow_way_back(self, lost: Collection[str], now_s: float) -> None:
         ours, nacos = self._ours, self._nacos
         failed = [it for it, _ in ours.failed.values() if it.lifespan is Lifespan.HEARTBEATS]
         moved = {key[1:] for key, at in nacos.arrived.items() if now_s - at < _EVIDENCE_S}
-        if (moved or failed) and now_s - self._back_at_s > _EVIDENCE_S:
+        if (moved or failed or lost) and now_s - self._back_at_s > _EVIDENCE_S:
             clients = [
                 ours.failed[key].instance if key in ours.failed else each
                 for key, each in ours.present.items()
                 if each.lifespan in (Lifespan.CONNECTION, Lifespan.HEARTBEATS)
             ]
             beating = [each for each in clients if each.lifespan is Lifespan.HEARTBEATS]
-            if moved and len(moved) >= min(
-                _SWITCH_MOVES, _SWITCH_SHARE * _count_processes(clients)
-            ):
+            cut = [each for each in clients if each.connection in lost]
+            enough = min(_SWITCH_MOVES, _SWITCH_SHARE * count_processes(clients))
+            # A Nacos that fails shows no arrivals, so only our nodes can reveal that switch.
+            is_cut = len(cut) >= _SWITCH_SHARE * len(clients) and _is_several(cut)
+            if is_cut or (moved and len(moved) >= enough):
                 self._expect_in_nacos(clients, now_s)
-            elif _count_processes(failed) > max(1, _count_processes(beating) / 2):
+            elif count_processes(failed) > max(1, count_processes(beating) / 2):
                 self._expect_in_nacos(beating, now_s)
         for each in failed:
             if each.key in ours.present:
@@ -295,7 +312,23 @@ class SwitchTracker:
             del self._handed[key]
             self._stand_ins.pop(key, None)
 
+    def _keep_stranded(self, lost: Collection[str], now_s: float) -> None:
+        def is_here(key: ServiceAddress) -> bool:
+            it = self._ours.present.get(key)
+            return it is not None and it.instance.healthy and it.connection not in lost
+
+        def is_there(key: ServiceAddress) -> bool:
+            it, is_fresh = (
+                self._nacos.present.get(key),
+                now_s - self._nacos.listed_at_s < _EVIDENCE_S,
+            )
+            return is_fresh and it is not None and it.instance.healthy and key not in self._handed
+
+        for each in self.way_back.find_stranded(is_here, is_there, now_s):
+            self._stand_ins[each.key] = _Timed(each, now_s)
+
     def _expect_in_nacos(self, clients: Sequence[PlacedInstance], now_s: float) -> None:
+        self.way_back.expect([each for each in clients if each.instance.healthy], now_s)
         self._back_at_s = now_s
         expected = [
             it for it in clients if it.instance.healthy and it.key not in self._nacos.present
@@ -332,7 +365,9 @@ class SwitchTracker:
 
     def _lists_of_ours(self) -> MirrorLists:
         ours = self._ours
-        source = {key: it.instance for key, it in ours.gone.items()} | ours.present
+        # A copy in Nacos would swallow the heartbeats of the other stranded clients.
+        source = {it.key: it for it in self.way_back.stranded if it.lifespan is Lifespan.CONNECTION}
+        source |= {key: it.instance for key, it in ours.gone.items()} | ours.present
         source |= {key: it.instance for key, it in ours.carried.items()}
         for key in self._handed:
             source.pop(key, None)
@@ -352,13 +387,12 @@ def _without(
     return [each for each in kept if each.key not in everything]
 
 
+def _is_several(instances: Sequence[PlacedInstance]) -> bool:
+    return count_processes(instances) > 1 and len({each.service for each in instances}) > 1
+
+
 def _is_persistent(each: PlacedInstance) -> bool:
     return each.lifespan is Lifespan.PERSISTENT
-
-
-def _count_processes(instances: Iterable[PlacedInstance]) -> int:
-    """Count the addresses, because one process of Dubbo registers many services."""
-    return len({(each.instance.host, each.instance.port) for each in instances})
 
 
 def _younger(timed: dict[ServiceAddress, _Timed], limit_s: float) -> dict[ServiceAddress, _Timed]:

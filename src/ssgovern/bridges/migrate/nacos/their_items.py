@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
-from collections.abc import Iterable, Mapping
+import math
+from collections.abc import Iterable
 
 from ssgovern.bridges.migrate.nacos import records
 from ssgovern.bridges.migrate.nacos.agreement import regular
+from ssgovern.bridges.migrate.nacos.api_versions import NacosRoute
 from ssgovern.bridges.migrate.nacos.left_behind import left_of_items, our_keys
-from ssgovern.bridges.migrate.nacos.reader import item_names, service_names
+from ssgovern.bridges.migrate.nacos.namespaces import created_namespaces, namespaces_with_items
 from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances
 from ssgovern.bridges.migrate.nacos.values import ItemState, LeftBehind, NacosKey
 from ssgovern.bridges.migrate.sides.side import OldRegistryError
@@ -17,6 +20,8 @@ from ssgovern.model import ServiceKey
 from ssgovern.protocols.nacos.names import NAMESPACES_GROUP
 from ssgovern.protocols.nacos.service_settings import NO_CHECKER, service_of, settings_item
 
+_TENANTS_S = 20.0
+"""The time between searches for new tenants, each of which lists all items once more."""
 _ABSENT_MD5 = "0" * 32
 """With this condition, Nacos creates an item, but changes none that exists."""
 
@@ -25,23 +30,28 @@ class TheirItems:
     """The items of a Nacos. Its services and namespaces are those that `nacos` has last read."""
 
     def __init__(self, nacos: TheirInstances) -> None:
-        self._nacos, self._reader, self._server = nacos, nacos.reader, nacos.reader.server
+        self._nacos, self._reader, self._client = nacos, nacos.reader, nacos.reader.client
+        self._tenants: tuple[list[str], list[LeftBehind]] = [], []
+        self._tenants_at_s = -math.inf
         self._keys: dict[ServiceKey, NacosKey] = {}
         self.left_behind: list[LeftBehind] = []
 
     async def listing(self, namespaces: Iterable[str]) -> dict[ServiceKey, ItemState]:
         """Return the items of Nacos's namespaces, and of those that stand for some of ours."""
         nacos = self._nacos
-        ids = [each.id for each in nacos.namespaces]
+        if (now_s := asyncio.get_running_loop().time()) - self._tenants_at_s > _TENANTS_S:
+            self._tenants, self._tenants_at_s = await namespaces_with_items(self._client), now_s
+        ids = [*nacos.ids, *self._tenants[0], *(key.namespace for key in self._keys.values())]
         ids += [nacos.usual_key(ServiceKey(each, "", "")).namespace for each in namespaces]
         items = await self._reader.items(dict.fromkeys(ids))
-        self._keys, left = our_keys(items, nacos.names, are_items=True)
-        left += left_of_items(items)
-        found = {ours: items[key] for ours, key in self._keys.items()}
+        keys, left = our_keys(items, nacos.names, are_items=True)
+        # A listing can miss an item, and a read under another name would then confirm its deletion.
+        self._keys |= keys
+        left += [*left_of_items(items), *self._tenants[1]]
+        found = {ours: items[key] for ours, key in keys.items()}
         for namespace in nacos.namespaces:
-            if namespace.is_created:
-                key = ServiceKey(nacos.names.public, NAMESPACES_GROUP, namespace.id)
-                found[key] = records.namespace_record(namespace)
+            key = ServiceKey(nacos.names.public, NAMESPACES_GROUP, namespace.id)
+            found[key] = records.namespace_record(namespace)
         for place, service in nacos.services.items():
             try:
                 if (record := records.settings_record(service.detail)) is not None:
@@ -67,8 +77,7 @@ class TheirItems:
             detail = await self._reader.detail(self._nacos.their_key(place))
             return None if detail is None else records.settings_record(detail)
         if records.is_namespace_record(key, self._nacos.names):
-            listed = await self._reader.namespaces()
-            created = (each for each in listed if each.is_created and each.id == key.service)
+            created = [it for it in await created_namespaces(self._client) if it.id == key.service]
             return next(map(records.namespace_record, created), None)
         return await self._reader.item(self._their_key(key))
 
@@ -87,11 +96,7 @@ class TheirItems:
     async def _write_item(
         self, key: NacosKey, new: ItemState | None, old: ItemState | None
     ) -> None:
-        is_v3 = await self._server.is_v3()
-        path, names = (
-            "/v3/admin/cs/config" if is_v3 else "/v1/cs/configs",
-            item_names(key, is_v3=is_v3),
-        )
+        change, names = self._client.change, key.of_item()
         if new is not None and regular(new) != regular(old):
             form = {
                 **({} if old is None else old.extras),
@@ -99,64 +104,39 @@ class TheirItems:
                 "type": new.type if new.type != "text" or old is None else old.type,
                 "desc": new.description,
                 "appName": new.app,
-                "configTags" if is_v3 else "config_tags": new.tags,
+                "configTags": new.tags,
                 "encryptedDataKey": new.data_key,
             }
             condition = {"casMd5": _ABSENT_MD5 if old is None else old.md5}
-            await self._change("POST", path, names, form, condition)
+            await change(NacosRoute.PUBLISH, names, form, condition)
         grey, old_grey = (None if each is None else each.grey for each in (new, old))
         if new is not None and grey is not None and grey != old_grey:
             form = {"content": grey.content.decode(), "type": new.type}
             form["encryptedDataKey"] = grey.data_key
-            await self._change("POST", path, names, form, {"betaIps": ",".join(grey.addresses)})
+            await change(NacosRoute.PUBLISH, names, form, {"betaIps": ",".join(grey.addresses)})
         elif grey is None and old_grey is not None:
-            beta = (f"{path}/beta", names) if is_v3 else (path, names | {"beta": "true"})
-            await self._change("DELETE", *beta)
+            await change(NacosRoute.DELETE_BETA, names)
         if new is None:
-            await self._change("DELETE", path, names)
+            await change(NacosRoute.DELETE_ITEM, names)
 
     async def _write_settings(self, key: NacosKey, record: ItemState | None) -> None:
         new, old = records.settings_in(record), await self._reader.detail(key)
         if old is None or old.selector:
             raise OldRegistryError("the service is gone, or has a selector that a write would drop")
-        is_v3 = await self._server.is_v3()
-        prefix, names = "/v3/admin/ns" if is_v3 else "/v1/ns", service_names(key, is_v3=is_v3)
+        change, names = self._client.change, key.of_service()
         form = {"protectThreshold": str(new.threshold), "metadata": json.dumps(dict(new.metadata))}
         form["ephemeral"] = str(not old.is_persistent).lower()
-        await self._change("PUT", f"{prefix}/service", names, form)
+        await change(NacosRoute.SET_SERVICE, names, form)
         for cluster in sorted({*new.unprobed} ^ {*old.unprobed}):
             checker = json.dumps({"type": NO_CHECKER if cluster in new.unprobed else "TCP"})
             form = {"clusterName": cluster, "checkPort": "80", "useInstancePort4Check": "true"}
-            await self._change("PUT", f"{prefix}/cluster", names, form | {"healthChecker": checker})
+            await change(NacosRoute.SET_CLUSTER, names, form | {"healthChecker": checker})
 
     async def _write_namespace(self, id_: str, record: ItemState | None, *, is_new: bool) -> None:
-        is_v3 = await self._server.is_v3()
-        path = "/v3/admin/core/namespace" if is_v3 else "/v1/console/namespaces"
         if record is None:
-            await self._change("DELETE", path, {"namespaceId": id_})
+            await self._client.change(NacosRoute.DELETE_NAMESPACE, {"namespaceId": id_})
             return
-        _, name, description, _ = records.namespace_in(id_, record)
-        if is_v3:
-            form = {"namespaceId": id_, "namespaceName": name}
-        elif is_new:
-            form = {"customNamespaceId": id_, "namespaceName": name}
-        else:
-            form = {"namespace": id_, "namespaceShowName": name}
-        await self._change(
-            "POST" if is_new else "PUT", path, {}, form | {"namespaceDesc": description}
-        )
-
-    async def _change(
-        self,
-        method: str,
-        path: str,
-        query: Mapping[str, str],
-        form: Mapping[str, str] | None = None,
-        headers: Mapping[str, str] | None = None,
-    ) -> None:
-        answer = self._server.http.checked(
-            await self._server.send(method, path, query, form, headers)
-        )
-        # Some routes answer a bare word, and some report a failure as `false`.
-        if answer.body != b"ok" and self._server.data_of(answer) is False:
-            raise OldRegistryError(f"Nacos did not carry out {answer.request}; see its log")
+        _, name, description = records.namespace_in(id_, record)
+        form = {"namespaceId": id_, "namespaceName": name, "namespaceDesc": description}
+        route = NacosRoute.ADD_NAMESPACE if is_new else NacosRoute.SET_NAMESPACE
+        await self._client.change(route, {}, form)

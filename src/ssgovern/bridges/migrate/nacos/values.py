@@ -1,12 +1,18 @@
-"""What an old Nacos holds, under Nacos's own names. Pure."""
+"""What an old Nacos holds, and the instances of both sides as the bridge sees them. Pure."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, field
+from enum import Enum
 from typing import NamedTuple
 
-from ssgovern.model import Instance
+from ssgovern.bridges.migrate.copies import SideInstance
+from ssgovern.bridges.migrate.sides.shapes import text_in
+from ssgovern.model import Instance, ServiceKey
+
+LITERAL_PUBLIC = "tenant:public"
+"""Stands for the tenant `public`, whose items Nacos 2 keeps apart from the default tenant's."""
 
 
 class NacosKey(NamedTuple):
@@ -19,14 +25,27 @@ class NacosKey(NamedTuple):
     def __str__(self) -> str:
         return "/".join(self)
 
+    @staticmethod
+    def of_row(namespace: str, row: Mapping[str, object]) -> NacosKey:
+        """Return the key of a listed item."""
+        group = text_in(row.get("groupName") or row.get("group"))
+        return NacosKey(namespace, group, text_in(row.get("dataId")))
+
+    def of_service(self) -> dict[str, str]:
+        """Return the parameters that name this service."""
+        return {"namespaceId": self.namespace, "groupName": self.group, "serviceName": self.name}
+
+    def of_item(self) -> dict[str, str]:
+        """Return the parameters that name this item."""
+        return {"namespaceId": self.namespace, "groupName": self.group, "dataId": self.name}
+
 
 class NacosNamespace(NamedTuple):
-    """A namespace. Clients can also use one that nobody has created."""
+    """A namespace that somebody has created."""
 
     id: str
     name: str = ""
     description: str = ""
-    is_created: bool = False
 
 
 class NacosHost(NamedTuple):
@@ -97,3 +116,39 @@ class LeftBehind(NamedTuple):
 
     def __str__(self) -> str:
         return f"{self.subject}: {self.problem}; {self.remedy}"
+
+
+class Lifespan(Enum):
+    """What keeps an instance registered."""
+
+    CONNECTION = "connection"
+    """A Nacos client's connection. Nacos's own lists do not tell this from heartbeats."""
+    HEARTBEATS = "heartbeats"
+    PERSISTENT = "persistent"
+    OTHER = "other"
+    """A client of another protocol than Nacos's."""
+
+
+@dataclass(frozen=True, slots=True)
+class PlacedInstance(SideInstance):
+    """An instance of any namespace and group. `service` is `NAMESPACE/GROUP/NAME`."""
+
+    place: ServiceKey = field(kw_only=True)
+    lifespan: Lifespan = field(kw_only=True)
+    ip: str = field(kw_only=True)
+    """The host as Nacos's clients see it: an IPv6 address may have brackets."""
+    silence_s: float = field(kw_only=True, default=15.0)
+    """After this time without a heartbeat, both sides call the instance unhealthy."""
+    connection: str = field(kw_only=True, default="")
+    """The id of the gRPC connection that has registered it at our port."""
+
+
+def as_placed(each: SideInstance) -> PlacedInstance:
+    """Return an instance that a mirror has passed on."""
+    assert isinstance(each, PlacedInstance), "both sides of this bridge list only such instances"
+    return each
+
+
+def shown(place: ServiceKey) -> str:
+    """Return the name by which the bridge prints a service or an item, and `--skip` selects it."""
+    return "/".join(place)

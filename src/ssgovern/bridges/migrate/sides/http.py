@@ -12,9 +12,9 @@ import os
 import ssl
 import zlib
 from collections.abc import Mapping, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from copy import copy
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 from urllib.parse import quote, quote_plus, unquote, urlencode, urlsplit
 
@@ -25,7 +25,7 @@ from ssgovern.transport.causes import first_cause
 from ssgovern.version import __version__
 
 BODY_BYTES_MAX = 256 << 20
-_EXCERPT_CHARS = 200
+_EXCERPT_CHARS = 300
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +38,8 @@ class OldServer:
     is_tls: bool
     credentials: str = field(default="", repr=False)
     """`user:password` or a token, if the URL had any."""
+    may_be_at_root: bool = False
+    """Whether the URL's path was a bare slash, so that `path` is only a guess."""
 
     @property
     def authority(self) -> str:
@@ -65,7 +67,8 @@ def parse_servers(urls: str, default_port: int, default_path: str) -> list[OldSe
         usual_port = 443 if is_tls else 80 if "://" in url else default_port
         path = parts.path.rstrip("/") or default_path
         credentials = unquote(parts.netloc.rpartition("@")[0])
-        servers.append(OldServer(host, port or usual_port, path, is_tls, credentials))
+        is_bare = parts.path == "/"
+        servers.append(OldServer(host, port or usual_port, path, is_tls, credentials, is_bare))
     return servers
 
 
@@ -101,6 +104,14 @@ class OldRegistryHttp:
         pinned.servers, pinned._server = [server], server  # noqa: SLF001
         return pinned
 
+    def settle_path(self, *, is_root: bool) -> None:
+        """Drop or confirm the path that was guessed for the servers."""
+        self.servers = [
+            replace(it, path="" if is_root else it.path, may_be_at_root=False)
+            for it in self.servers
+        ]
+        self._server = self.servers[0]
+
     async def close(self) -> None:
         """Close the connections."""
         await self._transport.aclose()
@@ -123,7 +134,7 @@ class OldRegistryHttp:
                 status = head.status_code
                 if status not in (502, 503, 504):
                     return OldAnswer(status, received, f"{method} {server}{path}", head.headers)
-                why = f"status {status}"
+                why = f"status {status}{self.reason_in(received)}"
             except (OSError, httpx.RequestError, zlib.error) as error:
                 why = _why(first_cause(error), self._timeout_s)
             if server is self._server:
@@ -136,21 +147,31 @@ class OldRegistryHttp:
         """Return a successful answer; raise OldRegistryError for any other."""
         if 200 <= answer.status < 300:
             return answer
-        text = answer.body[: 64 * _EXCERPT_CHARS].decode(errors="replace")
-        # If the text contains a secret, omit the whole text. If only the secret were masked and it
-        # is a common word, a reader could guess it from the words around it.
-        is_shown = not text.lstrip().startswith("<") and not self._has_secret(text)
-        excerpt = " ".join(text.split())[:_EXCERPT_CHARS] if is_shown else ""
+        # Treat a server error as an outage only for a read. Registries also answer 500 when an
+        # invalid instance is written.
+        is_outage = answer.request.startswith("GET") and answer.status in (429, *range(500, 600))
+        raise (OldRegistryDownError if is_outage else OldRegistryError)(self.described(answer))
+
+    def described(self, answer: OldAnswer) -> str:
+        """Describe a refusal, with the server's reason and the next step."""
         message = f"{self._title} answered {answer.status} to {answer.request}"
-        message += f" ({excerpt})" if excerpt else ""
+        message += self.reason_in(answer.body)
         if answer.status in (401, 403):
             message += "; give credentials with enough rights, for example with --credentials-file"
         elif answer.status in (404, 405, 410) or 300 <= answer.status < 400:
             message += "; check the URL, with its scheme and path, and the kind of registry"
-        # Treat a server error as an outage only for a read. Registries also answer 500 when an
-        # invalid instance is written.
-        is_outage = answer.request.startswith("GET") and answer.status in (429, *range(500, 600))
-        raise (OldRegistryDownError if is_outage else OldRegistryError)(message)
+        return message
+
+    def reason_in(self, body: bytes) -> str:
+        """Return the text of an error's body, after a space and in brackets; or nothing."""
+        text = body[: 64 * _EXCERPT_CHARS].decode(errors="replace")
+        with suppress(ValueError, RecursionError):
+            if isinstance(error := json.loads(text), dict) and error.get("message"):
+                text = ": ".join(str(error[key]) for key in ("message", "data") if error.get(key))
+        # If the text contains a secret, omit the whole text. If only the secret were masked and it
+        # is a common word, a reader could guess it from the words around it.
+        is_shown = text.strip()[:1] not in ("", "<") and not self._has_secret(text)
+        return f" ({' '.join(text.split())[:_EXCERPT_CHARS]})" if is_shown else ""
 
     def json_of(self, answer: OldAnswer) -> Any:
         """Return the JSON of a successful answer; raise OldRegistryError otherwise."""

@@ -4,7 +4,8 @@ and from it.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from typing import Protocol, TypeVar
@@ -87,6 +88,21 @@ class OldItemSource(Protocol):
 
     async def read_items(self, wanted: NameFilter) -> list[OldItem]:
         """Return the items that match `wanted` by their name in the old registry."""
+
+
+@contextmanager
+def unwrapped() -> Iterator[None]:
+    """Raise a task's expected error, such as that of a wrong URL, without its exception groups."""
+    try:
+        yield
+    except ExceptionGroup as group:
+        error, unexpected = group.split((*FAILURES, BrokenPipeError))
+        first: Exception | None = error
+        while isinstance(first, ExceptionGroup):
+            first = first.exceptions[0]
+        if unexpected or first is None:
+            raise
+        raise first from None
 
 
 async def for_each(

@@ -1,30 +1,26 @@
 """Finds the programs that use an old Nacos now.
 
-A server lists only its own clients. Requests go only to the servers that the user has
-named, so a cluster with further members counts as not checked.
+A server lists only its own clients, so each one is asked.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Callable, Iterable, Sequence
+from functools import partial
 from itertools import product
 from typing import Any
 
+from ssgovern.bridges.migrate.check.comparison import show_progress
 from ssgovern.bridges.migrate.check.report import CheckReport, SideClient
+from ssgovern.bridges.migrate.nacos.api_versions import NacosRoute
+from ssgovern.bridges.migrate.nacos.check.snapshot import NacosSnapshot
 from ssgovern.bridges.migrate.nacos.client import OldNacosClient
-from ssgovern.bridges.migrate.nacos.reader import item_names
-from ssgovern.bridges.migrate.nacos.values import NacosKey, NacosService
-from ssgovern.bridges.migrate.sides.shapes import object_in, objects_in, pairs_in, text_in
+from ssgovern.bridges.migrate.nacos.values import NacosKey
+from ssgovern.bridges.migrate.sides.shapes import object_in, objects_in, text_in
 from ssgovern.bridges.migrate.sides.side import OldRegistryError, for_each
 from ssgovern.model.copies import origin_of
 from ssgovern.protocols.nacos.names import application_of
 
-_ROUTES = "/v1/core/cluster/nodes", "/v1/core/cluster/self", "/v2/core/loader/current"
-_ROUTES_V3 = tuple(
-    f"/v3/admin/core/{each}"
-    for each in ("cluster/node/list", "cluster/node/self", "loader/current")
-)
 _SAMPLES_AT_ONCE = 16
 """Nacos sleeps for 200 ms while it samples the listeners of an item."""
 
@@ -32,37 +28,27 @@ _SAMPLES_AT_ONCE = 16
 class ClientSurvey:
     """One look at the clients. What it cannot read goes into the report."""
 
-    def __init__(self, server: OldNacosClient, credentials: str, report: CheckReport) -> None:
-        self._server, self._report = server, report
-        self._members = [
-            OldNacosClient(server.http.only(it), credentials) for it in server.http.servers
-        ]
-        self._is_v3 = False
+    def __init__(self, nacos: NacosSnapshot, report: CheckReport) -> None:
+        self._nacos, self._report = nacos, report
         self._found: list[SideClient] = []
         self._connected: set[str] = set()
         """The addresses that gRPC clients state."""
         self._explained: set[tuple[str, str, str]] = set()
         """The service, address and port of each instance that a gRPC client has registered."""
 
-    async def run(
-        self,
-        services: Sequence[NacosService],
-        items: Iterable[NacosKey],
-        progress: Callable[[str], None],
-    ) -> list[SideClient]:
+    async def run(self) -> list[SideClient]:
         """Return the clients, without their logins."""
-        self._is_v3 = await self._server.is_v3()
         for what, step in (
             ("gRPC clients", self._connections),
-            ("HTTP subscribers", lambda: self._subscribers(services)),
-            ("listeners of items", lambda: self._listeners(items)),
+            ("HTTP subscribers", self._subscribers),
+            ("listeners of items", self._listeners),
         ):
-            progress(f"listing Nacos's {what}")
+            show_progress(f"listing Nacos's {what}")
             try:
                 await step()
             except OldRegistryError as error:
                 self._report.add("unchecked", what.replace(" ", "-"), what, str(error), "")
-        for key, hosts, detail in services:
+        for key, hosts, detail in (it for each in self._nacos.servers for it in each.services):
             # A persistent instance needs no client, and the bridge's copies are no clients.
             for instance, ip in () if detail.is_persistent else hosts:
                 is_explained = (key.name, ip, str(instance.port)) in self._explained
@@ -75,33 +61,20 @@ class ClientSurvey:
         self._found.append(SideClient(name, text_in(version), None, (text_in(address),)))
 
     async def _connections(self) -> None:
-        of_all, of_self, of_connections = _ROUTES_V3 if self._is_v3 else _ROUTES
-        members = objects_in(await self._server.get(of_all), "members")
-        versions = [pairs_in(each.get("extendInfo")).get("version", "") for each in members]
-        has_grpc = not (versions and all(each.startswith("1.") for each in versions))
-        missing = {text_in(each.get("address")) for each in members if each.get("state") != "DOWN"}
+        """Name connections after their services, because few applications state their name."""
         connections: dict[str, dict[str, Any]] = {}
-        for one in self._members:
-            itself = object_in(await one.get(of_self), "member")
-            listed = object_in(await one.get(of_connections), "connections") if has_grpc else {}
-            missing.discard(text_in(itself.get("address")))
+        servers = {}
+        for server, _ in self._nacos.servers:
+            listed = object_in(await server.get(NacosRoute.CONNECTIONS), "connections")
             for id_, connection in listed.items():
                 meta = object_in(object_in(connection, "connection").get("metaInfo"), "connection")
                 if not meta.get("clusterSource"):
-                    connections[id_] = meta
-        if missing:
-            problem = f"the connections at {', '.join(sorted(missing))} are not listed"
-            remedy = "name every server in the URL, with commas, in place of a load balancer"
-            self._report.add("unchecked", "members", "Nacos's cluster", problem, remedy)
-        await self._name(connections)
-
-    async def _name(self, connections: dict[str, dict[str, Any]]) -> None:
-        """Name connections after their services, because few applications state their name."""
+                    connections[id_], servers[id_] = meta, server
 
         async def application(id_: str) -> str:
             meta, names = connections[id_], []
             is_config = object_in(meta.get("labels") or {}, "labels").get("module") == "config"
-            for row in [] if is_config else await self._of_client("publish", id_):
+            for row in [] if is_config else await _rows(servers[id_], NacosRoute.PUBLISHED, id_):
                 host = object_in(row.get("registeredInstance") or row.get("publisherInfo"), "host")
                 names.append(text_in(row.get("serviceName")))
                 self._explained.add((names[-1], text_in(host.get("ip")), text_in(host.get("port"))))
@@ -118,39 +91,29 @@ class ClientSurvey:
             self._add(name or only, meta.get("version"), address)
         self._connected.update(at)
 
-    async def _of_client(self, what: str, id_: str) -> list[dict[str, Any]]:
-        path = f"/{'v3/admin' if self._is_v3 else 'v2'}/ns/client/{what}/list"
-        answer = await self._server.send("GET", path, {"clientId": id_})
-        # A connection becomes a client only with its first request, and may have closed since.
-        # Before Nacos 2.2 the route is missing, which only costs the client its name.
-        return [] if answer.status == 404 else objects_in(self._server.data_of(answer), "services")
+    async def _subscribers(self) -> None:
+        for server, services in self._nacos.servers:
+            if (ids := await server.find(NacosRoute.CLIENTS)) is None:
+                problem, remedy = "Nacos lists them only from 2.2 on", "give --access-log"
+                self._report.add("unseen", "subscribers", "HTTP subscribers", problem, remedy)
+                return
+            hosts = {f"{ip}:{one.port}#true" for each in services for one, ip in each.hosts}
+            polling = [it for it in map(text_in, ids) if it.endswith("#true") and it not in hosts]
+            for rows in await for_each(polling, partial(_rows, server, NacosRoute.SUBSCRIBED)):
+                for row in rows[:1]:
+                    it = object_in(row.get("subscriberInfo"), "subscriber")
+                    address = text_in(it.get("addr") or it.get("address")).rpartition(":")[0]
+                    self._add(it.get("app") or it.get("appName"), it.get("agent"), address)
 
-    async def _subscribers(self, services: Sequence[NacosService]) -> None:
-        path = f"/{'v3/admin' if self._is_v3 else 'v2'}/ns/client/list"
-        answer = await self._server.send("GET", path)
-        if answer.status == 404:
-            problem, remedy = "Nacos lists them only from 2.2 on", "look at its access log"
-            self._report.add("unseen", "subscribers", "HTTP subscribers", problem, remedy)
-            return
-        ids = self._server.data_of(answer)
-        hosts = {f"{ip}:{one.port}#true" for each in services for one, ip in each.hosts}
-        polling = [it for it in map(text_in, ids or ()) if it.endswith("#true") and it not in hosts]
-        for rows in await for_each(polling, lambda it: self._of_client("subscribe", it)):
-            for row in rows[:1]:
-                it = object_in(row.get("subscriberInfo"), "subscriber")
-                address = text_in(it.get("addr") or it.get("address")).rpartition(":")[0]
-                self._add(it.get("app") or it.get("appName"), it.get("agent"), address)
-
-    async def _listeners(self, items: Iterable[NacosKey]) -> None:
-        # Nacos 2's route for a whole cluster calls this one, but for only a few items at a time.
-        path, servers = "/v1/cs/communication/configWatchers", self._members
-        if self._is_v3:
-            path, servers = "/v3/admin/cs/config/listener", [self._server]
+    async def _listeners(self) -> None:
+        items, servers = self._nacos.items, [each.client for each in self._nacos.servers]
+        if servers[0].api.gathers_listeners:
+            del servers[1:]
 
         async def addresses(asked: tuple[NacosKey, OldNacosClient]) -> dict[str, Any]:
             key, server = asked
-            query = item_names(key, is_v3=self._is_v3) | {"sampleTime": "1"}
-            answer = object_in(await server.get(path, query), "listeners")
+            query = key.of_item() | {"sampleTime": "1"}
+            answer = object_in(await server.get(NacosRoute.LISTENERS, query), "listeners")
             found = answer.get("listenersStatus") or answer.get("lisentersGroupkeyStatus")
             return object_in(found or {}, "listeners")
 
@@ -158,3 +121,9 @@ class ClientSurvey:
         listening = {each for some in found for each in some}
         for address in sorted(listening - self._connected):
             self._add("", "HTTP listener", address)
+
+
+async def _rows(server: OldNacosClient, route: NacosRoute, id_: str) -> list[dict[str, Any]]:
+    # A connection becomes a client only with its first request, and may have closed since.
+    # Before Nacos 2.2 the route is missing, which only costs the client its name.
+    return objects_in(await server.find(route, {"clientId": id_}) or [], "services")

@@ -1,254 +1,244 @@
-"""Reads a whole Nacos and the matching part of our cluster, for a comparison.
+"""Reads every server of a Nacos, and compares each with the matching part of our cluster.
 
-It shares no state with a bridge, so that it does not repeat a bridge's mistakes.
+It reads everything afresh, so it does not depend on what a bridge believes that it has written.
 """
 
 from __future__ import annotations
 
 import hashlib
-import json
-import re
-from collections.abc import Iterable
+from collections import defaultdict
 from dataclasses import replace
 from typing import NamedTuple
 
-from ssgovern.bridges.migrate.check.differences import Facts, Holdings
+from ssgovern.bridges.migrate.check.differences import Facts, Holdings, differences
 from ssgovern.bridges.migrate.check.report import Observation
-from ssgovern.bridges.migrate.copies import SideInstance, is_portless, metadata_for_export
+from ssgovern.bridges.migrate.copies import SideInstance, copy_of, is_portless, metadata_for_export
+from ssgovern.bridges.migrate.nacos import namespaces, records, translation
+from ssgovern.bridges.migrate.nacos.api_versions import NacosRoute
 from ssgovern.bridges.migrate.nacos.client import OldNacosClient
-from ssgovern.bridges.migrate.nacos.left_behind import is_reserved, our_keys
-from ssgovern.bridges.migrate.nacos.reader import NacosReader, sorted_list
+from ssgovern.bridges.migrate.nacos.left_behind import is_reserved, our_keys, our_namespaces
+from ssgovern.bridges.migrate.nacos.members import NacosMembers
+from ssgovern.bridges.migrate.nacos.our_items import OurItems
+from ssgovern.bridges.migrate.nacos.reader import NacosReader
 from ssgovern.bridges.migrate.nacos.values import (
-    GreyRelease,
+    LITERAL_PUBLIC,
     ItemState,
+    LeftBehind,
     NacosKey,
     NacosNamespace,
     NacosService,
+    ServiceDetail,
+    shown,
 )
-from ssgovern.bridges.migrate.sides.shapes import number_in, object_in, objects_in, pairs_in
+from ssgovern.bridges.migrate.sides.shapes import object_in, objects_in, pairs_in
 from ssgovern.bridges.migrate.sides.side import OldRegistryDownError, OldRegistryError, for_each
 from ssgovern.cli.doctor.visit import namespaces_of
-from ssgovern.errors import NotFoundError
+from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.copies import origin_of
-from ssgovern.protocols.nacos.names import NAMESPACES_GROUP, PUBLIC, NacosNames
-from ssgovern.sdk.client.registry import Registry
-from ssgovern.sdk.configuration.values import Audience, ConfigItem
+from ssgovern.protocols.nacos.names import PUBLIC, NacosNames
+from ssgovern.protocols.nacos.service_settings import ServiceSettings, service_of
 from ssgovern.server.api.cluster_client import ClusterClient
 
-_SETTINGS = re.compile(r"@(.+)/nacos-service\.json")
-_ADDRESS = re.compile(r"[\d.]+|[\da-fA-F]*:[\da-fA-F.]*:[\da-fA-F:.]*")
-_NOT_IN_CLUSTER = re.compile(r"[^A-Za-z0-9-]")
-_LIST_V3 = "/v3/client/ns/instance/list"
 _REFUSED = (
     "it rejects the login to Nacos, or is no Nacos port; run `ss-govern migrate import-users`"
 )
-_NO_SETTINGS = Facts({"threshold": 0.0, "metadata": {}, "health checker": ()})
+
+
+class ServerSnapshot(NamedTuple):
+    """One server, and the services that it lists."""
+
+    client: OldNacosClient
+    services: list[NacosService]
 
 
 class NacosSnapshot(NamedTuple):
-    """Everything that Nacos lists."""
+    """Everything that Nacos lists. Its servers have one database of namespaces and items."""
 
     ids: list[str]
     """The namespaces that were read: Nacos's, and in a comparison also ours."""
-    namespaces: list[NacosNamespace]
-    services: list[NacosService]
+    created: list[NacosNamespace]
     items: dict[NacosKey, ItemState]
+    left_behind: list[LeftBehind]
+    servers: list[ServerSnapshot]
+    gaps: list[Observation]
+
+    @property
+    def services(self) -> list[NacosService]:
+        """Each service, as the server with most of its instances lists it."""
+        listed = (it for each in self.servers for it in each.services)
+        return list({it.key: it for it in sorted(listed, key=lambda it: len(it.hosts))}.values())
 
 
-async def read_nacos(
-    server: OldNacosClient, cluster: ClusterClient | None, names: NacosNames
+async def take_snapshot(
+    client: OldNacosClient, cluster: ClusterClient | None, names: NacosNames
 ) -> NacosSnapshot:
-    """Read everything afresh. Raises OldRegistryError or SsGovernError."""
-    reader = NacosReader(server)
-    namespaces = await reader.namespaces()
-    ids = [each.id for each in namespaces]
+    """Read everything with a connected client. Raises OldRegistryError or SsGovernError."""
+    members, asked = NacosMembers(client), dict[str, None]()
+    await members.refresh()
+    servers = list(members.reached.values()) or [client]
+    created = await namespaces.created_namespaces(client)
+    tenants, left = await namespaces.namespaces_with_items(client)
+    ids = {PUBLIC, *(each.id for each in created), *tenants} - {LITERAL_PUBLIC}
+    for server in servers:
+        ids.update(await namespaces.namespaces_with_services(server, asked))
     if cluster is not None:
-        # Nacos also serves namespaces that it does not list.
-        ids += sorted({*await namespaces_of(await cluster.registry())} - {names.public, *ids})
+        ids |= {*await namespaces_of(await cluster.registry())} - {names.public}
+
+    async def read(server: OldNacosClient) -> ServerSnapshot:
+        return ServerSnapshot(server, await NacosReader(server).services(sorted(ids)))
+
     # Instances last, because they change most often.
-    items = await reader.items(ids)
-    return NacosSnapshot(ids, namespaces, await reader.services(ids), items)
+    items = await NacosReader(client).items(sorted({*ids, *tenants}))
+    gaps = [Observation("unchecked", "members", "Nacos", it, "") for it in members.gaps or ()]
+    return NacosSnapshot(sorted(ids), created, items, left, await for_each(servers, read), gaps)
 
 
-async def both_holdings(
-    nacos: NacosSnapshot, cluster: ClusterClient, names: NacosNames
-) -> tuple[Holdings, Holdings]:
-    """Read our side, and return both under our names. Raises SsGovernError."""
-    old, ours = Holdings(), Holdings()
-    services = {each.key: each for each in nacos.services}
-    for key, theirs in our_keys(services, names)[0].items():
-        _, hosts, detail = services[theirs]
-        old.instances += [SideInstance(_text(key), it) for it, _ in hosts if it.port]
-        old.others["service", _text(key)] = _of_service(
-            detail.threshold, detail.metadata, detail.unprobed
-        )
+async def find_differences(
+    nacos: NacosSnapshot, cluster: ClusterClient, names: NacosNames, our_port: OldNacosClient | None
+) -> list[Observation]:
+    """Compare each server with our side. A difference at only some of them names those."""
+    ours = await _read_ours(nacos, cluster, names)
+    shared = {("namespace", each.id): Facts({}) for each in nacos.created}
     for key, theirs in our_keys(nacos.items, names, are_items=True)[0].items():
-        old.others["item", _text(key)] = _of_item(nacos.items[theirs])
-    created = [each.id for each in nacos.namespaces if each.is_created]
-    old.others |= {("namespace", each): Facts({}) for each in created}
-    public = await cluster.registry(names.public)
-    ids = [each.name for each in await public.configuration.items(group=NAMESPACES_GROUP)]
-    ours.others |= {("namespace", each): Facts({}) for each in ids}
-    ids += nacos.ids
-    valid, _ = our_keys((NacosKey(each, "any", "any") for each in ids), names)
-    for key in valid:
-        await _read_ours(await cluster.registry(key.namespace), ours)
-    for kind, name in [*old.others, *ours.others]:
-        for side in (old, ours) if kind == "service" else ():
-            side.others.setdefault((kind, name), _NO_SETTINGS)
-    return old, ours
+        shared["item", shown(key)] = _of_item(nacos.items[theirs])
+    places: defaultdict[Observation, list[str]] = defaultdict(list)
+    for server, listed in nacos.servers:
+        old, services = Holdings([], dict(shared)), {each.key: each for each in listed}
+        for key, theirs in our_keys(services, names)[0].items():
+            _, hosts, detail = services[theirs]
+            old.instances += [SideInstance(shown(key), it) for it, _ in hosts if it.port]
+            old.others["service", shown(key)] = _of_service(detail)
+        for kind, name in [*old.others, *ours.others]:
+            for side in (old, ours) if kind == "service" else ():
+                side.others.setdefault((kind, name), _of_service(ServiceDetail()))
+        stale = await _stale_items(server, nacos.items) if nacos.servers[1:] else []
+        for each in (*differences("Nacos", old, ours, _as_copied), *stale):
+            places[each].append(server.http.servers[0].authority)
+    found = [] if our_port is None else await _answer_differences(nacos, our_port)
+    for each, at in places.items():
+        where = "" if len(at) == len(nacos.servers) else f" (compared with {', '.join(at)})"
+        found.append(each._replace(problem=each.problem + where))
+    return [*nacos.gaps, *found]
 
 
-def as_copied(ours: SideInstance) -> Instance:
-    """Return one of our instances as Nacos lists its copy."""
-    zone = _NOT_IN_CLUSTER.sub("-", ours.instance.zone)[:64]
+def _as_copied(ours: SideInstance) -> Instance:
+    zone = translation.nacos_cluster(copy_of(ours, "ss-govern"))
     metadata = metadata_for_export(ours.instance)
     return replace(ours.instance, zone="" if zone == "DEFAULT" else zone, metadata=metadata)
 
 
-async def _read_ours(registry: Registry, into: Holdings) -> None:
+async def _read_ours(nacos: NacosSnapshot, cluster: ClusterClient, names: NacosNames) -> Holdings:
+    ours, items = Holdings(), OurItems(cluster, names, "")
+
     async def read_service(key: ServiceKey) -> None:
-        found = await registry.get(key.service, group=key.group)
-        into.instances += [SideInstance(_text(key), it) for it in found if not is_portless(it)]
+        found = await (await cluster.registry(key.namespace)).get(key.service, group=key.group)
+        ours.instances += [SideInstance(shown(key), it) for it in found if not is_portless(it)]
 
-    keys = [each.key for each in await registry.services(group=None)]
-    await for_each((each for each in keys if not is_reserved(each, is_item=False)), read_service)
-    centre = registry.configuration
-
-    async def read_item(listed: tuple[str, ConfigItem]) -> None:
-        group, item = listed
-        key = ServiceKey(registry.namespace, group, item.name)
-        of_service = _SETTINGS.fullmatch(item.name)
-        if is_reserved(key, is_item=True) and not of_service:
-            return
+    async def read_item(key: ServiceKey) -> None:
         try:
-            version = await centre.get(item.name, group=group)
-        except NotFoundError:
-            # It was deleted after the listing, or has only a trial.
+            item = await items.read(key)
+        except InvalidArgumentError:
+            if service_of(key) is None:
+                raise
+            # The port also ignores invalid settings.
             return
-        content, labels, grey = version.content or b"", version.labels, None
-        if of_service:
-            service = key._replace(service=of_service[1])
-            into.others["service", _text(service)] = _stored_settings(content)
-            return
-        if item.trial:
-            trial = await centre.get(item.name, item.trial, group=group)
-            names = trial.audience.names if trial.audience else ()
-            if trial.audience == Audience(names) and all(map(_ADDRESS.fullmatch, names)):
-                grey = GreyRelease(trial.content or b"", tuple(sorted(names)))
-            else:
-                into.others["trial", _text(key)] = Facts({}, "Nacos selects only by address")
-        state = ItemState(
-            content,
-            description=version.description,
-            app=labels.get("appName", ""),
-            tags=",".join(sorted_list(labels.get("config_tags", ""))),
-            data_key=labels.get("encryptedDataKey", ""),
-            grey=grey,
-        )
-        why = "secrets are not written back" if version.secret else ""
-        into.others["item", _text(key)] = _of_item(state)._replace(stays_here=why)
+        if (service := service_of(key)) is not None:
+            ours.others["service", shown(service)] = _of_service(records.settings_in(item.state))
+        elif item.state is not None:
+            why = "secrets are not written back" if item.state.is_secret else ""
+            ours.others["item", shown(key)] = _of_item(item.state)._replace(stays_here=why)
+            if item.has_own_trial:
+                ours.others["trial", shown(key)] = Facts({}, "Nacos selects only by address")
 
-    groups = await centre.groups()
-    listed = [(group, each) for group in groups for each in await centre.items(group=group)]
-    await for_each(listed, read_item)
+    keys = await items.listing([names.public])
+    ids = [key.service for key in keys if records.is_namespace_record(key, names)]
+    ours.others |= {("namespace", each): Facts({}) for each in ids}
+    for place in (valid := our_namespaces([*ids, *nacos.ids], names)):
+        listed = [it.key for it in await (await cluster.registry(place)).services(group=None)]
+        await for_each((it for it in listed if not is_reserved(it, is_item=False)), read_service)
+    keys = await items.listing(valid)
+    await for_each((it for it in keys if not records.is_namespace_record(it, names)), read_item)
+    return ours
 
 
-def _is_cluster_kept(instance: Instance) -> bool:
-    """False for a copy whose zone had to be respelled as a cluster of Nacos."""
-    return not origin_of(instance) or instance.metadata.get("zone", instance.zone) == instance.zone
-
-
-def _text(key: ServiceKey) -> str:
-    return "/".join(key)
-
-
-def _stored_settings(content: bytes) -> Facts:
-    try:
-        values = object_in(json.loads(content), "settings")
-    except (ValueError, RecursionError, OldRegistryError):
-        # The port also ignores invalid settings.
-        return _NO_SETTINGS
-    threshold = number_in(values.get("protectThreshold"), 0.0)
-    return _of_service(threshold, values.get("metadata"), pairs_in(values.get("healthCheckers")))
-
-
-def _of_service(threshold: float, metadata: object, unprobed: Iterable[str]) -> Facts:
+def _of_service(settings: ServiceDetail | ServiceSettings) -> Facts:
     # Nacos stores a threshold with single precision.
-    values = {"threshold": round(threshold, 5), "metadata": pairs_in(metadata)}
-    return Facts({**values, "health checker": tuple(sorted(unprobed))})
+    values = {"threshold": round(settings.threshold, 5), "metadata": dict(settings.metadata)}
+    return Facts({**values, "health checker": sorted(settings.unprobed)})
 
 
 def _of_item(item: ItemState) -> Facts:
     grey = item.grey and (hashlib.sha256(item.grey.content).digest(), item.grey.addresses)
-    return Facts(
-        {
-            "content": (hashlib.sha256(item.content).digest(), item.data_key),
-            "description": item.description,
-            "application": item.app,
-            "list of tags": item.tags,
-            "beta release": grey,
-        }
+    values = {"content": (hashlib.sha256(item.content).digest(), item.data_key)}
+    texts = {"description": item.description, "application": item.app, "list of tags": item.tags}
+    return Facts({**values, **texts, "beta release": grey})
+
+
+async def _serves(server: OldNacosClient, key: NacosKey, item: ItemState) -> bool:
+    """Whether a client gets an item as Nacos has stored it."""
+    answer = await server.send(NacosRoute.SERVED_ITEM, key.of_item())
+    content = b"" if answer.status == 404 else server.http.checked(answer).body
+    if content and server.api.wraps_content:
+        fields = pairs_in(object_in(server.http.json_of(answer), "item").get("data"))
+        content = fields.get("content", "").encode()
+    # Nacos sends a secret encrypted, so only its presence can be compared.
+    return (
+        bool(content) if item.is_secret else content in (item.content, (item.grey or item).content)
     )
 
 
-async def answer_differences(
-    nacos: NacosSnapshot, old: OldNacosClient, ours: OldNacosClient
+async def _stale_items(
+    server: OldNacosClient, items: dict[NacosKey, ItemState]
 ) -> list[Observation]:
-    """Ask Nacos and our Nacos port for each list and item, on the routes of clients."""
-    is_v3 = await old.is_v3()
-    clusters = {
-        each.key: {it.zone or "DEFAULT" for it, _ in each.hosts if _is_cluster_kept(it)}
-        for each in nacos.services
-    }
+    """Each server answers from its own cache. Over HTTP, it never serves the tenant `public`."""
+    keys = [key for key in items if key.namespace != LITERAL_PUBLIC]
+    served = await for_each(keys, lambda key: _serves(server, key, items[key]))
+    texts = "Nacos serves other content than its database has", "restart that server of Nacos"
+    stale = (key for key, is_served in zip(keys, served, strict=True) if not is_served)
+    return [Observation("difference", "item-cache", str(key), *texts) for key in stale]
 
-    async def hosts(server: OldNacosClient, key: NacosKey) -> object:
-        query = {"namespaceId": key.namespace, "groupName": key.group, "serviceName": key.name}
-        rows = []
-        if is_v3:
-            # Without a cluster's name, Nacos 3 lists only the cluster DEFAULT.
-            for cluster in clusters[key]:
-                of_cluster = query | {"clusterName": cluster}
-                rows += objects_in(await server.get(_LIST_V3, of_cluster), "hosts")
-        else:
-            found = object_in(await server.get("/v1/ns/instance/list", query), "hosts")
-            rows = objects_in(found.get("hosts"), "hosts")
-        usable = (it for it in rows if it.get("healthy") and it.get("enabled") and it.get("port"))
-        return {(str(it.get("ip")), str(it.get("port"))) for it in usable}
 
-    async def content(server: OldNacosClient, key: NacosKey) -> object:
-        query = {"dataId": key.name, "group": key.group, "groupName": key.group}
-        query["namespaceId" if is_v3 else "tenant"] = "" if key[0] == PUBLIC else key.namespace
-        path = "/v3/client/cs/config" if is_v3 else "/v1/cs/configs"
-        answer = await server.send("GET", path, query)
-        if not is_v3:
-            return None if answer.status == 404 else server.http.checked(answer).body
-        return pairs_in(object_in(server.http.json_of(answer), "item").get("data")).get("content")
+async def _served_hosts(server: OldNacosClient, service: NacosService) -> set[tuple[str, str]]:
+    queries, rows = [service.key.of_service()], []
+    if server.api.serves_one_cluster:
+        # A copy's zone may have been respelled as a cluster of Nacos.
+        hosts = (it for it, _ in service.hosts)
+        kept = (
+            it for it in hosts if not origin_of(it) or it.metadata.get("zone", it.zone) == it.zone
+        )
+        queries = [queries[0] | {"clusterName": it or "DEFAULT"} for it in {e.zone for e in kept}]
+    for query in queries:
+        listed = await server.get(NacosRoute.SERVED_INSTANCES, query)
+        rows += objects_in(listed.get("hosts") if isinstance(listed, dict) else listed, "hosts")
+    usable = (it for it in rows if it.get("healthy") and it.get("enabled") and it.get("port"))
+    return {(str(it.get("ip")), str(it.get("port"))) for it in usable}
 
-    async def compare(asked: tuple[str, NacosKey]) -> Observation | None:
-        kind, key = asked
-        read = hosts if kind == "list" else content
-        expected = await read(old, key)
+
+async def _answer_differences(nacos: NacosSnapshot, port: OldNacosClient) -> list[Observation]:
+    """Ask our Nacos port for each list and item, as a client of this Nacos would."""
+    old, services = nacos.servers[0]
+    ours = replace(port, api=old.api)
+
+    async def compare(it: NacosService | NacosKey) -> Observation | None:
+        kind, key = ("item", it) if isinstance(it, NacosKey) else ("list", it.key)
+        problem = f"our Nacos port answers with another {kind}"
         try:
-            found = await read(ours, key)
-            # Nacos sends a secret encrypted, so only its presence can be compared.
-            is_secret = kind == "item" and nacos.items[key].is_secret
-            if found == expected or (is_secret and found is not None):
-                return None
-            problem = f"our Nacos port answers with another {kind}"
+            if isinstance(it, NacosKey):
+                is_equal = await _serves(ours, it, nacos.items[it])
+            else:
+                is_equal = await _served_hosts(old, it) == await _served_hosts(ours, it)
         except OldRegistryError as error:
-            problem = str(error)
-        remedy = "check nacos.namespace, the user's rights and the other differences"
-        return Observation("difference", f"answer-{kind}", str(key), problem, remedy)
+            is_equal, problem = False, str(error)
+        texts = problem, "check nacos.namespace, the user's rights and the other differences"
+        return None if is_equal else Observation("difference", f"answer-{kind}", str(key), *texts)
 
     # One request first, so that a closed port or a rejected login is one error and not thousands.
     try:
-        state = object_in(await ours.get("/v1/console/server/state"), "state")
+        state = object_in(await port.get(NacosRoute.STATE), "state")
         problem = "" if state.get("server") == "ss-govern" else "it is no port of ss-govern"
     except OldRegistryError as error:
         problem = str(error) if isinstance(error, OldRegistryDownError) else _REFUSED
     if problem:
         return [Observation("unchecked", "our-port", "--our-url", problem, "")]
-    asked = [("list", each.key) for each in nacos.services] + [("item", it) for it in nacos.items]
-    return list(filter(None, await for_each(asked, compare)))
+    return [*filter(None, await for_each(services, compare) + await for_each(nacos.items, compare))]

@@ -11,8 +11,8 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
+from ssgovern.bridges.migrate.nacos.api_versions import NacosRoute
 from ssgovern.bridges.migrate.nacos.client import OldNacosClient
-from ssgovern.bridges.migrate.sides.http import OldRegistryHttp
 from ssgovern.bridges.migrate.sides.shapes import number_in, object_in, objects_in, text_in
 from ssgovern.bridges.migrate.sides.side import OldRegistryError
 from ssgovern.capabilities.configuration.content.sql import rows_in
@@ -29,6 +29,7 @@ _ROWS_MAX = 50_000
 _FIRST_AND_LAST_LINES = (
     (r"^-- (MySQL|MariaDB) dump ", r"^-- Dump completed"),
     (r"^/\*!\d+ SET @OLD_SQL_NOTES=", r"^/\*!\d+ SET SQL_NOTES=@OLD_SQL_NOTES"),
+    (r"^\s*Navicat [\s\S]*^SET FOREIGN_KEY_CHECKS = 0", r"^SET FOREIGN_KEY_CHECKS = 1"),
 )
 _DUMP_AGAIN = "run `mysqldump DATABASE users roles permissions` again"
 
@@ -54,28 +55,21 @@ class NacosAccounts:
     """The token of our own login at the server; empty if there was none."""
 
 
-async def read_server(http: OldRegistryHttp, credentials: str) -> NacosAccounts:
+async def read_server(client: OldNacosClient) -> NacosAccounts:
     """Read the tables as an administrator of Nacos. Raises OldRegistryError."""
-    server, tables = OldNacosClient(http, credentials), {}
-    is_v3 = await server.is_v3()
+    await client.connect(any_version=True)
+    tables = {}
     for table, columns in _COLUMNS.items():
-        path = f"/v3/auth/{table[:-1]}/list" if is_v3 else f"/v1/auth/{table}"
         # One page, because Nacos does not order these rows, and so pages could overlap.
         query = {"search": "accurate", "pageNo": "1", "pageSize": str(_ROWS_MAX)}
-        page = object_in(await server.get(path, query), table)
+        page = object_in(await client.get(NacosRoute[table.upper()], query), table)
         rows = objects_in(page.get("pageItems"), table)
         if len(rows) < (total := number_in(page.get("totalCount"), 0)):
             raise OldRegistryError(
                 f"Nacos listed only {len(rows)} of its {total:g} {table}: import them from a dump"
             )
         tables[table] = [tuple(text_in(row.get(each)) for each in columns) for row in rows]
-    return _accounts(tables, http.secrets.get("token", ""))
-
-
-async def read_token(http: OldRegistryHttp, credentials: str) -> str:
-    """Log in, and return the token; empty without credentials. Raises OldRegistryError."""
-    await OldNacosClient(http, credentials).send("GET", "/v1/ns/operator/metrics")
-    return http.secrets.get("token", "")
+    return _accounts(tables, client.session.token)
 
 
 def read_dump(path: Path) -> NacosAccounts:
@@ -113,13 +107,6 @@ def _tables_in(raw: bytes) -> dict[str, list[tuple[str, ...]]]:
         raise InvalidArgumentError(f"it has no rows of the table {empty[0]}: {_DUMP_AGAIN}")
     if len({row[0] for row in tables["users"]}) < len(set(tables["users"])):
         raise InvalidArgumentError("a user is there twice, with two passwords: dump one database")
-    # Without a footer, only the roles show that users are missing. MySQL dumps the users last.
-    last_of = {table: max(row[0].lower() for row in tables[table]) for table in ("users", "roles")}
-    has_footer = any(
-        re.search(last, script[-4096:], re.MULTILINE) for _, last in _FIRST_AND_LAST_LINES
-    )
-    if not has_footer and last_of["roles"] > last_of["users"]:
-        raise InvalidArgumentError(f"it seems cut off, because users are missing: {_DUMP_AGAIN}")
     return tables
 
 

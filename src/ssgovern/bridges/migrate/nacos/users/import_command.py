@@ -15,13 +15,9 @@ from typing import Any
 import click
 
 from ssgovern.bridges.migrate.group_bridge import fail
+from ssgovern.bridges.migrate.nacos.client import OldNacosClient
 from ssgovern.bridges.migrate.nacos.users import tokens
-from ssgovern.bridges.migrate.nacos.users.accounts import (
-    NacosAccounts,
-    read_dump,
-    read_server,
-    read_token,
-)
+from ssgovern.bridges.migrate.nacos.users.accounts import NacosAccounts, read_dump, read_server
 from ssgovern.bridges.migrate.nacos.users.plan import ImportPlan, plan_import
 from ssgovern.bridges.migrate.options import NACOS_DEFAULTS, login_options, open_old
 from ssgovern.bridges.migrate.sides.side import OldRegistryError
@@ -169,10 +165,12 @@ async def _read(options: _Options, timeout_s: float) -> NacosAccounts:
     http, credentials = open_old(
         "Nacos", options.url, NACOS_DEFAULTS, timeout_s, options.credentials_file, options.old_ca
     )
+    client = OldNacosClient(http, credentials)
     try:
         if dumped is None:
-            return await read_server(http, credentials)
-        return replace(dumped, token=await read_token(http, credentials))
+            return await read_server(client)
+        await client.find_context_path()
+        return replace(dumped, token=await client.log_in())
     finally:
         await http.close()
 

@@ -95,7 +95,7 @@ def plan_import(
         planner.note(f"user {name}", "is gone from Nacos, and stays here", remedy)
     for name in sorted({user for user, _ in accounts.roles} - accounts.users.keys()):
         text = "has roles in Nacos, but does not exist there"
-        planner.note(f"user {name}", text, "delete those roles, or correct the name's spelling")
+        planner.note(f"user {name}", text, "delete those roles, or check that a dump is whole")
     return planner.plan
 
 

@@ -1,0 +1,69 @@
+"""Finds the instances that a failing switch back has stranded: registered on neither side. Pure.
+
+A Nacos that is overwhelmed may list a client and then lose it, so arrivals stay under watch too.
+
+Invariant: no instance counts as stranded for longer than `keep_s` after it was last expected.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Sequence
+
+from ssgovern.bridges.migrate.copies import ServiceAddress
+from ssgovern.bridges.migrate.nacos.values import PlacedInstance
+
+_STRANDED_SHARE = 0.1
+"""If fewer processes are missing, or only one, they have more probably stopped."""
+_MOVE_S = 40.0
+"""The slowest clients register again within this time, and a node forgets those that have left."""
+_WATCH_S = 180.0
+_Lists = Callable[[ServiceAddress], bool]
+
+
+class WayBack:
+    """Watches the clients of a switch back until none has been stranded for `_WATCH_S`."""
+
+    def __init__(self, keep_s: float) -> None:
+        self._keep_s = keep_s
+        self._expected: dict[ServiceAddress, PlacedInstance] = {}
+        self._stranded_min = math.inf
+        self._expected_at_s = self._stranded_at_s = -math.inf
+        self._missed_at_s: dict[ServiceAddress, float] = {}
+        self.stranded: list[PlacedInstance] = []
+        self.remaining_s = 0.0
+        """How much longer they are kept; 0 while they may simply be on their way."""
+
+    def expect(self, clients: Sequence[PlacedInstance], now_s: float) -> None:
+        """Start to watch instances whose clients seem to leave for Nacos."""
+        if clients:
+            self._expected |= {each.key: each for each in clients}
+            self._expected_at_s = self._stranded_at_s = now_s
+            self._stranded_min = max(2, _STRANDED_SHARE * count_processes(self._expected.values()))
+
+    def find_stranded(
+        self, is_here: _Lists, is_there: _Lists, now_s: float
+    ) -> list[PlacedInstance]:
+        """Update `stranded` from what the two sides list now, and return it."""
+        end_s = self._expected_at_s + self._keep_s
+        if now_s >= min(end_s, self._stranded_at_s + _WATCH_S):
+            self._expected = {}
+        away = {key: each for key, each in self._expected.items() if not is_here(key)}
+        if now_s - self._expected_at_s > _MOVE_S:
+            # The others have stayed with us, or have come back.
+            self._expected = away
+        missing = [each for key, each in away.items() if not is_there(key)]
+        if count_processes(missing) >= self._stranded_min:
+            self.stranded, self._stranded_at_s = missing, now_s
+        else:
+            self.stranded, self._missed_at_s = [], {}
+        # In a gradual switch, some clients are always on their way, but none of them for long.
+        times_s = [self._missed_at_s.setdefault(each.key, now_s) for each in self.stranded]
+        is_failing = sum(now_s - each > _MOVE_S for each in times_s) >= self._stranded_min
+        self.remaining_s = end_s - now_s if is_failing else 0.0
+        return self.stranded
+
+
+def count_processes(instances: Iterable[PlacedInstance]) -> int:
+    """Count the addresses, because one process of Dubbo registers many services."""
+    return len({(each.instance.host, each.instance.port) for each in instances})
