@@ -1,5 +1,6 @@
 package io.ssgovern.spring;
 
+import io.ssgovern.spring.nodes.Servers;
 import io.ssgovern.spring.nodes.Token;
 import io.ssgovern.spring.sentinel.SentinelSetup;
 import io.ssgovern.spring.sentinel.TokenFilter;
@@ -60,7 +61,7 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
         TokenFilter.install(token);
       }
     }
-    completeDubboAddress(environment);
+    completeDubboAddress(environment, settings);
     if (!derived.isEmpty()) {
       // Without values, because Spring Boot Admin keeps a password in the metadata.
       LogFactory.getLog(AutoSetup.class).info(Settings.AUTO_SETUP + " sets " + derived.keySet());
@@ -71,7 +72,8 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
   /**
    * Given a group and no namespace, Dubbo looks for its rules in a namespace named as the group.
    */
-  private static void completeDubboAddress(ConfigurableEnvironment environment) {
+  private static void completeDubboAddress(
+      ConfigurableEnvironment environment, SsGovernProperties settings) {
     String name = "dubbo.registry.address";
     String address = Settings.text(environment, name);
     if (address.startsWith("nacos://")
@@ -79,6 +81,17 @@ final class AutoSetup implements ApplicationContextInitializer<ConfigurableAppli
             || Settings.isSet(environment, "dubbo.registry.group"))
         && !address.matches(".*[?&]namespace=.*")
         && !Settings.isSet(environment, "dubbo.registry.parameters.namespace")) {
+      String host = address.replaceFirst("^nacos://(?:[^/?]*@)?(\\[.*?]|[^:/?,]*).*", "$1");
+      if (new Servers(settings, environment)
+          .urls.stream().noneMatch(each -> host.equalsIgnoreCase(each.getHost()))) {
+        // In a real Nacos up to 2.5.0, `public` is a tenant that other applications do not read.
+        LogFactory.getLog(AutoSetup.class)
+            .warn(
+                name
+                    + " names no host of ssgovern.server, so it stays as it is. If it leads to"
+                    + " ss-govern, add namespace=public to it, or Dubbo finds no rules");
+        return;
+      }
       Object completed = address + (address.contains("?") ? "&" : "?") + "namespace=public";
       environment
           .getPropertySources()

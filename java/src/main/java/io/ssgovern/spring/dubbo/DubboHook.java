@@ -18,12 +18,14 @@ import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Function;
 import org.apache.commons.logging.LogFactory;
 import org.apache.dubbo.config.DubboShutdownHook;
+import org.apache.dubbo.registry.RegistryFactory;
 import org.apache.dubbo.rpc.GracefulShutdown;
 import org.apache.dubbo.rpc.Invocation;
 import org.apache.dubbo.rpc.Invoker;
 import org.apache.dubbo.rpc.Result;
 import org.apache.dubbo.rpc.RpcContext;
 import org.apache.dubbo.rpc.model.ApplicationModel;
+import org.apache.dubbo.rpc.model.ProviderModel.RegisterStatedURL;
 import org.springframework.boot.context.event.ApplicationReadyEvent;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ApplicationListener;
@@ -199,10 +201,24 @@ public final class DubboHook extends ServerHook
       }
       // It only deregisters: providers and consumers work until Spring destroys them.
       application.getDeployer().preDestroy();
+      deregisterInterfaces(application);
     } catch (RuntimeException e) {
       LogFactory.getLog(DubboHook.class).warn("cannot deregister Dubbo's providers: " + e);
     }
     return hasServed;
+  }
+
+  /** In Dubbo 3.1 and early 3.2, {@code preDestroy} deregisters only the application itself. */
+  private static void deregisterInterfaces(ApplicationModel application) {
+    RegistryFactory registries = application.getAdaptiveExtension(RegistryFactory.class);
+    application.getApplicationServiceRepository().allProviderModels().stream()
+        .flatMap(provider -> provider.getStatedUrl().stream())
+        .filter(RegisterStatedURL::isRegistered)
+        .forEach(
+            each -> {
+              registries.getRegistry(each.getRegistryUrl()).unregister(each.getProviderUrl());
+              each.setRegistered(false);
+            });
   }
 
   @Override

@@ -87,9 +87,11 @@ class AutoSetupTest extends Fixture {
 
   @ParameterizedTest
   @CsvSource({
-    "nacos://a,nacos://a?namespace=public",
-    "nacos://a?backup=b,nacos://a?backup=b&namespace=public",
-    "nacos://a?namespace=prod,nacos://a?namespace=prod",
+    "nacos://127.0.0.1,nacos://127.0.0.1?namespace=public",
+    "nacos://127.0.0.1?backup=b,nacos://127.0.0.1?backup=b&namespace=public",
+    "nacos://127.0.0.1?namespace=prod,nacos://127.0.0.1?namespace=prod",
+    "nacos://u:p@127.0.0.1:8848,nacos://u:p@127.0.0.1:8848?namespace=public",
+    "nacos://old-nacos:8848,nacos://old-nacos:8848",
     "zookeeper://a,zookeeper://a"
   })
   void dubbosGroupDoesNotBecomeItsNamespace(String given, String expected) {
