@@ -123,7 +123,7 @@ def test_collectors_share_a_cluster_and_say_what_is_missing(tmp_path: Path) -> N
 
 
 def test_the_recipe_for_two_copies_survives_the_loss_of_one(tmp_path: Path) -> None:
-    """Each row of the manual's table says what a search finds."""
+    """Each row of the manual's table says what a search finds, also in a tenant other than 0."""
     page = (ROOT / "docs/en/guides/monitoring/integrations.md").read_text("utf-8")
     recipe = page.partition("### Keep two copies")[2]
     ports = {name: free_port() for name in ("10.0.0.5:9428", "10.0.0.6:9428", "127.0.0.1:9429")}
@@ -131,6 +131,9 @@ def test_the_recipe_for_two_copies_survives_the_loss_of_one(tmp_path: Path) -> N
     for address, port in ports.items():
         recipe = recipe.replace(address, f"127.0.0.1:{port}")
     storing, copying, settings = re.findall(r"(?s)```\w+\n(.*?)```", recipe)[:3]
+    (headers := tmp_path / "victoria.headers").write_text("AccountID: 7\n")
+    headers.chmod(0o600)
+    settings += f'victorialogs_headers_file = "{headers}"\n'
     env = {"PATH": f"{TOOLS}/victorialogs:{os.environ['PATH']}"}
     with ExitStack() as stack:
 
