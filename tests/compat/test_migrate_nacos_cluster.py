@@ -44,7 +44,7 @@ class ClusterSite:
     def __init__(
         self, servers: list[RealNacos], ours: NewCluster, root: Path, stack: ExitStack
     ) -> None:
-        self.servers, self.root, self._stack = servers, root, stack
+        self.servers, self.root, self.stack = servers, root, stack
         self.ours, self.is_v3, self._port = ours, servers[0].major > 2, nacos_port()
         self.url = ",".join(each.url for each in servers).replace("//", "//nacos:nacos@", 1)
         key = {"SS_GOVERN_MIGRATE_TOKEN_KEY": servers[0].token_key}
@@ -105,7 +105,7 @@ class ClusterSite:
         program = Program(
             "exec haproxy -f haproxy.cfg", self.root, os.environ, self.root / "haproxy.log"
         )
-        self._stack.callback(program.kill)
+        self.stack.callback(program.kill)
         self.until(lambda: self.switch("nacos", cut="node"))
 
     def switch(self, side: str, *, cut: str) -> None:
@@ -164,10 +164,15 @@ def _plant_at_last_server(site: ClusterSite) -> set[tuple[str, str]]:
     owners = {it: responsible_member(f"127.0.0.1:{it}", members) for it in range(8000, 8030)}
     ports = [it for it, owner in owners.items() if owner == f"127.0.0.1:{site.servers[0].port}"]
     names = dict(zip(("lost", "weight", "traffic", "extra"), ports, strict=False))
-    for name in ("lost", "weight", "traffic"):
-        site.user(0).instance("POST", name, names[name])
+
+    def register() -> None:
+        for name in ("lost", "weight", "traffic"):
+            site.user(0).instance("POST", name, names[name])
+
+    register()
+    repeat(site.stack, register, 90)
     site.user(0).publish("cached", "new")
-    site.until(site.differences)
+    site.until(lambda: (site.root / "bridge.log").read_text().count("planted/SHOP") < 4)
     # Nacos would repair some of the differences within 5 s, so they are planted again and again.
     path = "/v3/admin/ns/instance" if site.is_v3 else "/v2/ns/instance"
 

@@ -362,3 +362,16 @@ def test_a_gradual_way_back_does_not_count_as_failing() -> None:
         here, there = ({it.key for it in e} for e in (clients[now_s:], clients[: now_s - 20]))
         assert len(way_back.find_stranded(here.__contains__, there.__contains__, now_s)) == 20
         assert not way_back.remaining_s
+
+
+@pytest.mark.parametrize(("fault", "undone"), [("", 1), ("down", 0)])
+def test_a_copy_that_a_recovering_nacos_loses_is_no_undone_change(fault: str, undone: int) -> None:
+    """Regression: after an overload, `doctor` blamed colleagues for dozens of lost copies."""
+    world = mixed_fleet()
+    world.switch()
+    for each in ("", fault, ""):
+        world.nacos_fault = each
+        world.run(50)
+    del world.nacos[8000, "http"]
+    world.run(2)
+    assert (8000 in world.serving("nacos"), len(world.planner.undone)) == (True, undone)

@@ -5,6 +5,7 @@ Pure: a plan depends only on the lists, the times and the confirmed writes that 
 
 from __future__ import annotations
 
+import math
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -24,6 +25,8 @@ _DOUBLES_MAX = 10
 server would push each removal to all subscribers.
 """
 _UNDONE_S = 3600.0
+_RECOVERY_S = 300.0
+"""For this long after an outage, Nacos itself loses copies, so nobody is blamed for that."""
 _HAS_MOVED = "its own client has registered that address"
 
 
@@ -61,6 +64,7 @@ class CyclePlanner:
         """The changes to our copies in Nacos that recent plans undo, each with its time."""
         self._intact: dict[ServiceAddress, SideInstance] = {}
         """The copies that Nacos last listed as they should be."""
+        self._recovered_at_s = -math.inf
 
     def decide(self, lists: CycleLists, now_s: float) -> tuple[SidePlan, SidePlan]:
         """Return the writes to ss-govern, and those to Nacos."""
@@ -84,7 +88,7 @@ class CyclePlanner:
             outward = self.outward.plan(ours.source if has_ours else None, nacos.target, now_s)
             outward = self._note_undone(outward, nacos.target, now_s)
         elif not lists.is_nacos_awaited:
-            self._intact = {}
+            self._recovered_at_s = now_s + _RECOVERY_S
         return self._plan(inward, now_s, to_nacos=False), self._plan(outward, now_s, to_nacos=True)
 
     def on_updated(
@@ -116,11 +120,12 @@ class CyclePlanner:
         self.undone = {text: at_s for text, at_s in self.undone.items() if now_s - at_s < _UNDONE_S}
         copies = {each.key: each for each in listed if each.origin == self.outward.origin}
         planned = {each.copy.key: each for each in changes}
+        is_calm = now_s > self._recovered_at_s and not self.switches.is_switching(now_s)
         for key, change in planned.items():
             before, now = self._intact.get(key), copies.get(key)
             if isinstance(change, PutCopy) and before and before.digest == change.copy.digest:
                 edit = _edit_between(before, now)
-                if edit and (now or not self.switches.is_switching(now_s)):
+                if edit and (now or is_calm):
                     self.undone[f"{key.service} {before.instance.address} {edit}"] = now_s
                     planned[key] = change._replace(why=f"the copy {edit} in Nacos")
         self._intact = {key: each for key, each in copies.items() if key not in planned}
