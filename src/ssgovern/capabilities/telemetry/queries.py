@@ -61,6 +61,8 @@ class QueryFocus(BaseModel):
     """The quantities whose highest values put a machine or process first."""
     is_confirmed: bool = False
     """Whether a gauge's series that has no later point counts as ended."""
+    is_interactive: bool = False
+    """Whether a person waits for the answer, so that an overloaded collector runs it first."""
 
 
 class TelemetryQuery(Query, Generic[A]):

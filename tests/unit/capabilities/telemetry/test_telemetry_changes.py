@@ -13,6 +13,7 @@ import pytest
 from ssgovern.capabilities.telemetry.changes.bodies import ChangeScope
 from ssgovern.capabilities.telemetry.changes.instances import from_calls
 from ssgovern.capabilities.telemetry.changes.listing import behind_failures
+from ssgovern.capabilities.telemetry.changes.ranking import graph_query
 from ssgovern.collector.store.levels import plan_of
 
 NOW_S, HOUR_S = 1_800_000_000, 3_600
@@ -111,4 +112,10 @@ def test_failing_calls_are_followed_to_their_end() -> None:
         SimpleNamespace(caller=caller, callee=callee, errors=int(errors))
         for caller, callee, errors in map(str.split, pairs.split(","))
     ]
-    assert behind_failures(edges, "gateway") == ["web", "orders", "stock"]
+
+    async def ask(query: Any) -> Any:
+        wanted = set(query.focus.services)
+        return SimpleNamespace(edges=[e for e in edges if wanted & {e.caller, e.callee}])
+
+    callees = asyncio.run(behind_failures(ask, graph_query({}, "gateway")))
+    assert callees == ["web", "orders", "stock"]

@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 
 from pydantic import ValidationError
 
-from ssgovern.capabilities.telemetry.answers import CallEdge
 from ssgovern.capabilities.telemetry.changes import instances, limits, ranking
 from ssgovern.capabilities.telemetry.changes.bodies import (
     ChangeScope,
@@ -73,6 +72,8 @@ async def list_changes(
     cluster_client: ClusterClient,
     query: ChangesQuery,
     rights: ChangeRights,
+    *,
+    is_interactive: bool = False,
 ) -> SystemChanges:
     """Return the changes that a query asks for. Raises InvalidArgumentError."""
     check_name("namespace", query.namespace)
@@ -80,6 +81,7 @@ async def list_changes(
     services = [query.service] if query.service else []
 
     async def ask(question: TelemetryQuery[Any]) -> Any:
+        question = question.focused(is_interactive=is_interactive)
         return await service.ask(cluster_client, question, rights.services)
 
     async def add_callees() -> SystemChanges:
@@ -96,7 +98,7 @@ async def list_changes(
         services.extend(unmeasured[:_CALLEES_MAX])
         if any(each.errors for each in near.edges if each.caller == query.service):
             far = ranking.graph_query(times, query.service)
-            services.extend(behind_failures((await ask(far)).edges, query.service)[:_CALLEES_MAX])
+            services.extend((await behind_failures(ask, far))[:_CALLEES_MAX])
         missing = [each.message for each in errors.values()]
         return SystemChanges(changes=[], more=near.more, missing=missing)
 
@@ -133,12 +135,19 @@ async def list_changes(
     )
 
 
-def behind_failures(edges: Sequence[CallEdge], service: str) -> list[str]:
-    """Follow the failing calls from a service, and return the callees of each service reached."""
-    failing = {service}
-    for _ in range(ranking.HOPS_MAX - 1):
-        failing |= {each.callee for each in edges if each.errors and each.caller in failing}
-    return list(dict.fromkeys(each.callee for each in edges if each.caller in failing))
+async def behind_failures(ask: instances.AskTelemetry, graph: TopologyQuery) -> list[str]:
+    """Follow the failing calls from a service, and return the callees of each service reached.
+
+    Each hop is a query of its own, because a large system's whole graph costs ten times as much.
+    """
+    failing = {graph.around}
+    for _ in range(graph.depth):
+        near = await ask(graph.focused(services=sorted(failing)))
+        edges = [each for each in near.edges if each.caller in failing]
+        if (reached := {each.callee for each in edges if each.errors}) <= failing:
+            break
+        failing |= reached
+    return list(dict.fromkeys(each.callee for each in edges))
 
 
 def _is_asked(change: SystemChange, scope: ChangeScope) -> bool:
