@@ -6,6 +6,7 @@ import asyncio
 import sys
 from collections.abc import Callable
 from concurrent.futures import Executor
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, TypeVar, TypeVarTuple
 
 from pydantic import ValidationError
@@ -21,6 +22,7 @@ from ssgovern.capabilities.telemetry.exchange import PARTIAL_PATH, AnswerBytes, 
 from ssgovern.capabilities.telemetry.queries import (
     NO_SUCH_QUERY,
     QUERIES,
+    CollectorsQuery,
     Question,
     TelemetryQuery,
     TotalsQuery,
@@ -88,13 +90,22 @@ class Federation:
     async def answer_json(self, body: bytes) -> bytes:
         """Answer a node's question."""
         query, question = parse_question(body)
-        with self._writer.priority.query():
+        with self._priority_of(query):
             return await self._answer(query, question, lambda each: encoded_answer(query, each))
 
     async def partial_json(self, body: bytes) -> bytes:
         """Answer another collector's question from the local stores."""
-        with self._writer.priority.query():
-            return await self._in_thread(_json_of, await self._own_partial(*parse_question(body)))
+        query, question = parse_question(body)
+        with self._priority_of(query):
+            return await self._in_thread(_json_of, await self._own_partial(query, question))
+
+    def _priority_of(self, query: TelemetryQuery[Any]) -> AbstractContextManager[None]:
+        return self._writer.priority.query() if query.focus.is_interactive else nullcontext()
+
+    async def _yield_to_pages(self, query: TelemetryQuery[Any]) -> None:
+        # The status is cheap, and a late one would make this collector look dead.
+        if not (query.focus.is_interactive or isinstance(query, CollectorsQuery)):
+            await self._writer.priority.resumed()
 
     async def _answer(
         self, query: TelemetryQuery[A], question: Question, finish: Callable[[A], T]
@@ -106,8 +117,10 @@ class Federation:
         missing: list[MissingCollector] = []
         with self._answers.share() as reserve:
             while True:
+                await self._yield_to_pages(query)
                 partials, also = await self._gather(query, question, reserve)
                 missing = list({each.id: each for each in missing + also}.values())
+                await self._yield_to_pages(query)
                 outcome = await self._in_thread(conclude, self._wall_ms())
                 if not isinstance(outcome, TelemetryQuery):
                     return outcome

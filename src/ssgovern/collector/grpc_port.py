@@ -80,12 +80,15 @@ class OtlpGrpcPort:
         self, host: str, port: int, tls: NodeTls | None, *, is_shared: bool = False
     ) -> int:
         """Listen, and return the port. Raises OSError."""
-        accept: Callable[[], asyncio.Protocol] = partial(OtlpGrpcConnection, self)
+        accept: Callable[[], asyncio.Protocol] = self._accept
         if tls is not None:
             refuse = partial(TurnedAway, reason="this port speaks TLS: use https://")
             accept = TlsListener(lambda: tls.material.http2).accepting(accept, refuse)
         self._listening = await listen(accept, host, port, backlog=4096, is_shared=is_shared)
         return self._listening.address[1]
+
+    def _accept(self) -> asyncio.Protocol:
+        return self.intake.backpressure.wrap(OtlpGrpcConnection(self))
 
     async def stop(self) -> None:
         """Give calls some time to finish, then close all connections."""

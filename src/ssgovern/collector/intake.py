@@ -16,8 +16,9 @@ import asyncio
 from collections import Counter, deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
+from typing import TypeVar
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.collector.ingest.batch import LossName
@@ -25,6 +26,8 @@ from ssgovern.collector.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.collector.overload import OverloadGauge
 from ssgovern.collector.writer import Stored, TelemetryWriter
 from ssgovern.errors import OverloadedError, SsGovernError, UnavailableError
+
+T = TypeVar("T")
 
 _SHARES: dict[Signal, tuple[float, float]] = {"report": (1.0, 1.0), "metrics": (0.85, 0.85)}
 """How much of the queue's requests and bytes a signal may use, if not three quarters. Metrics come
@@ -34,6 +37,8 @@ _CROWDED = 0.2, 0.5
 """Beyond these shares, only the samples among metrics are stored. Applications' metrics cost the
 most, and catch up with their next totals.
 """
+_NEARLY_FULL = 0.6, 0.6
+"""Beyond these shares, the writer and the ports take turns, so that refusals cannot starve it."""
 _REFUSED = LossName("", "", "requests", "overload")
 _MAINTAIN_S = 2.0
 _LOADED_RECORDS = 1_000
@@ -90,6 +95,7 @@ class Intake:
         """The addresses that have sent since `_senders_s`."""
         self._has_full_batch = False
         self.queued_bytes = 0
+        self.backpressure = writer.priority.senders
 
     @contextmanager
     def room(self, signal: Signal) -> Iterator[Callable[[int], None]]:
@@ -197,7 +203,7 @@ class Intake:
             self._gauge_load(began_s)
             if began_s >= maintain_at_s:
                 losses, self._losses = self._losses, Counter()
-                await loop.run_in_executor(self._thread, self._maintain, losses)
+                await self._in_thread(partial(self._maintain, losses))
                 maintain_at_s = loop.time() + _MAINTAIN_S
             if self._queue:
                 requests, records = await self._write_group()
@@ -239,6 +245,10 @@ class Intake:
         is_large = self.queued_bytes >= limits.TELEMETRY_BODY_BYTES_MAX
         return is_large or self._has_full_batch or len(self._queue) >= self._awaited
 
+    async def _in_thread(self, job: Callable[[], T]) -> T:
+        with self.backpressure.held() if self._exceeds(_NEARLY_FULL) else nullcontext():
+            return await asyncio.get_running_loop().run_in_executor(self._thread, job)
+
     def _maintain(self, losses: Counter[LossName]) -> None:
         self._writer.lose(losses)
         self._writer.maintain(self._wall_ms() // 1000)
@@ -248,6 +258,7 @@ class Intake:
 
     async def _write_group(self) -> tuple[int, int]:
         """Commit queued requests; return their number, and the number of their spans and logs."""
+        await self.backpressure.released()
         taken = [self._queue.popleft() for _ in range(min(len(self._queue), _GROUP_REQUESTS_MAX))]
         records_before = self._stored_records()
         if self.queued_bytes < _SORTED_BYTES_MAX:
@@ -255,8 +266,8 @@ class Intake:
             taken.sort(key=lambda each: each[0].signal, reverse=True)
         loop = asyncio.get_running_loop()
         write = partial(self._writer.write, may_defer=loop.time() < self._busy_until_s)
-        outcomes = await loop.run_in_executor(
-            self._thread, write, [each[0] for each in taken], self._wall_ms()
+        outcomes = await self._in_thread(
+            partial(write, [each[0] for each in taken], self._wall_ms())
         )
         for (_, future, _), outcome in zip(taken, outcomes, strict=False):
             if not future.done():

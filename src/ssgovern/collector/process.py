@@ -291,7 +291,14 @@ class Collector:
         most = max(resource.getrlimit(resource.RLIMIT_NOFILE)[0], 0)
         descriptors = Descriptors(most - min(most // 4, _STORES_DESCRIPTORS))
         http, shared = (
-            HttpServer(e, self._runtime.wall_ms, bounds, descriptors, body_bytes_max=body_bytes_max)
+            HttpServer(
+                e,
+                self._runtime.wall_ms,
+                bounds,
+                descriptors,
+                body_bytes_max=body_bytes_max,
+                wrap=self.intake.backpressure.wrap,
+            )
             for e in (app, shared_app)
         )
         grpc = OtlpGrpcPort(self.intake, self.membership, descriptors)

@@ -123,6 +123,7 @@ class TelemetryWriter:
     def shed(self, *, is_overloaded: bool) -> None:
         """Begin or end counting ordinary records without storing them. Not during a write."""
         self._note(_ORDINARY, _OVERLOAD if is_overloaded else "")
+        self.priority.is_overloaded = is_overloaded
 
     def note_refused(self, why: str, count: int = 1) -> None:
         """Count requests that were refused."""
@@ -146,8 +147,7 @@ class TelemetryWriter:
         for delivery in deliveries:
             if size_bytes >= limits.TELEMETRY_BODY_BYTES_MAX or rows >= _GROUP_ROWS_MAX:
                 break
-            if self._problems[_ORDINARY]:
-                self.priority.let_pass()
+            self.priority.let_pass()
             try:
                 body = plain_body(delivery)
                 size_bytes += len(body)
@@ -244,7 +244,9 @@ class TelemetryWriter:
         self._check_space(self._settings.free_bytes // 2)
         self._write_records(new, now_s)
         self._write_metrics(new)
+        self.priority.let_pass()
         self._write_counts(new, now_s)
+        self.priority.let_pass()
         self.totals.add(new, now_s)
         reasons = {name.why for batch in new for name in batch.losses} & _REMEDIES.keys()
         if not self._settings.metrics_series:

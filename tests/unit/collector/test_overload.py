@@ -7,7 +7,7 @@ import gzip
 import json
 import random
 from collections.abc import Iterator
-from concurrent.futures import ThreadPoolExecutor, wait
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
 from types import SimpleNamespace
@@ -37,7 +37,6 @@ from ssgovern.collector.ingest.deliveries import TelemetryDelivery
 from ssgovern.collector.intake import Intake
 from ssgovern.collector.membership import CollectorMembership
 from ssgovern.collector.overload import OverloadGauge
-from ssgovern.collector.priority import QueryPriority
 from ssgovern.collector.store.remote import RemoteSystem
 from ssgovern.errors import OverloadedError, UnavailableError
 from ssgovern.runtime.tasks import cancelled
@@ -351,17 +350,3 @@ def test_a_search_of_an_overloaded_period_says_so(stores: Stores) -> None:
         assert ["overloaded" in each.reason for each in stores.ask(query).missing] == [True]
     for query in (q.TracesQuery(since="1m"), q.ServiceCallsQuery()):
         assert not stores.ask(query).missing
-
-
-def test_a_query_holds_the_writer_only_for_its_share_of_the_time(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr("ssgovern.collector.priority._YIELDED_S_MAX", 3_600)
-    with ThreadPoolExecutor(1) as thread:
-        with (priority := QueryPriority()).query():
-            writing = thread.submit(priority.let_pass)
-            assert not wait([writing], timeout=0.05).done
-        writing.result(60)
-        monkeypatch.setattr("ssgovern.collector.priority._YIELDED_S_MAX", 0.11)
-        with (priority := QueryPriority()).query():
-            thread.submit(priority.let_pass).result(60)

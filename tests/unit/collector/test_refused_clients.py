@@ -18,13 +18,14 @@ from support.certificates import Papers
 from support.nacos_clients import nacos_port, with_nacos
 from support.waiting import until
 
+from ssgovern.collector.backpressure import Backpressure
 from ssgovern.collector.grpc_port import OtlpGrpcPort
 from ssgovern.server.api.http.port.server import HttpServer
 
 
 def at_grpc_port(use: Callable[[str], None], tls: Any = None) -> None:
     async def run() -> None:
-        unused: Any = SimpleNamespace(senders={})
+        unused: Any = SimpleNamespace(senders={}, backpressure=Backpressure())
         port = OtlpGrpcPort(unused, unused)
         number = await port.start("127.0.0.1", 0, tls)
         try:

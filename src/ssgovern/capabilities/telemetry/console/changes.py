@@ -42,7 +42,9 @@ async def changes_in(
 
     backend, rights = visit.site.backend, _rights(visit.site, visit.call)
     query = ChangesQuery(**visit.scope(window), service=service, callees=callees, limit=limit)
-    return await list_changes(backend.services["telemetry"], backend.cluster_client, query, rights)
+    return await list_changes(
+        backend.services["telemetry"], backend.cluster_client, query, rights, is_interactive=True
+    )
 
 
 def marks_of(visit: PageVisit, found: SystemChanges) -> list[ChartMark]:

@@ -102,7 +102,7 @@ class PageVisit:
 
     async def ask(self, query: TelemetryQuery[A]) -> A:
         """Answer a query for the services that the visitor may see."""
-        answer = await ask(self.site.backend, self.call.who, query)
+        answer = await ask(self.site.backend, self.call.who, query.focused(is_interactive=True))
         self.missing |= {each.id: each.reason for each in answer.missing}
         self.thinned_until_ms = max(self.thinned_until_ms, answer.thinned_until_ms)
         self.covered = self.covered or TimeWindow(

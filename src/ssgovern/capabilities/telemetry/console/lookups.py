@@ -52,7 +52,8 @@ async def collector_facts(site: Site, call: ConsoleCall) -> CollectorFacts:
 
     async def ask() -> CollectorList:
         service: TelemetryService = site.backend.services["telemetry"]
-        return await service.ask(site.backend.cluster_client, CollectorsQuery(since="1m"), None)
+        query = CollectorsQuery(since="1m").focused(is_interactive=True)
+        return await service.ask(site.backend.cluster_client, query, None)
 
     found = await call.queries.briefly(("collectors",), ask)
     collectors = [] if isinstance(found, SsGovernError) else found.collectors

@@ -97,8 +97,12 @@ class HttpServer:
             limits.HTTP_BODY_BYTES_MAX
         ),
         gate: PortGate | None = None,
+        wrap: Callable[[asyncio.Protocol], asyncio.Protocol] = lambda protocol: protocol,
     ) -> None:
-        """`body_bytes_max(method, path)` may allow a route larger bodies than the default."""
+        """`body_bytes_max(method, path)` may allow a route larger bodies than the default.
+
+        `wrap` may put another protocol in front of each connection's own, inside TLS.
+        """
         self.bounds = bounds or Bounds()
         self.room: ConnectionTable[HttpConnection] = ConnectionTable(
             self.bounds.connections_max, limits.HTTP_CONNECTIONS_SPARE
@@ -108,7 +112,7 @@ class HttpServer:
         self.body_bytes_max = body_bytes_max
         self._full_logged_s = -math.inf
         self._wall_ms = wall_ms
-        self._gate = gate
+        self._gate, self._wrap = gate, wrap
         self._config = Config(
             app,
             http=HttpConnection,
@@ -147,7 +151,7 @@ class HttpServer:
         loop = asyncio.get_running_loop()
 
         def accept() -> asyncio.Protocol:
-            return HttpConnection(self, self._config, self._state)
+            return self._wrap(HttpConnection(self, self._config, self._state))
 
         self._server = await listen(
             accept if tls is None else tls.accepting(accept, _NO_TLS),
