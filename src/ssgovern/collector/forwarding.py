@@ -34,6 +34,7 @@ from ssgovern.collector.ingest.batch import (
     TelemetryBatch,
 )
 from ssgovern.collector.ingest.deliveries import RESPONSES, Signal, TelemetryDelivery
+from ssgovern.collector.ingest.fields import EMITTER, LOG_ATTRIBUTES, LOG_BODY, SPAN_ENCODED
 from ssgovern.collector.ingest.span_table import SpanTable
 from ssgovern.collector.store.records import level_of
 from ssgovern.collector.store.remote import RemoteSystem
@@ -120,14 +121,17 @@ class OtlpForwarder:
                 request(
                     "traces",
                     items=len(spans),
-                    size_bytes=resources_bytes + sum(_ROW_BYTES + len(row[-1]) for row in spans),
+                    size_bytes=resources_bytes
+                    + sum(_ROW_BYTES + len(row[SPAN_ENCODED]) for row in spans),
                     encode=partial(_encode_spans, spans, emitters),
                 ),
                 request(
                     "logs",
                     items=len(logs),
                     size_bytes=resources_bytes
-                    + sum(_ROW_BYTES + len(row[-2]) + len(row[-1]) for row in logs),
+                    + sum(
+                        _ROW_BYTES + len(row[LOG_BODY]) + len(row[LOG_ATTRIBUTES]) for row in logs
+                    ),
                     encode=partial(_encode_logs, logs, emitters),
                 ),
             ]
@@ -260,16 +264,16 @@ def _add_resource(groups: Any, emitter: Emitter) -> Any:
 
 def _encode_spans(rows: SpanTable, emitters: Mapping[int, Emitter]) -> bytes:
     request = ExportTraceServiceRequest()
-    for id_, some in grouped(rows, lambda row: row[5]).items():
+    for id_, some in grouped(rows, lambda row: row[EMITTER]).items():
         spans = _add_resource(request.resource_spans, emitters[id_]).scope_spans.add().spans
         for row in some:
-            spans.add().MergeFromString(row[-1])
+            spans.add().MergeFromString(row[SPAN_ENCODED])
     return request.SerializeToString()
 
 
 def _encode_logs(rows: Sequence[LogRow], emitters: Mapping[int, Emitter]) -> bytes:
     request = ExportLogsServiceRequest()
-    for id_, some in grouped(rows, lambda row: row[5]).items():
+    for id_, some in grouped(rows, lambda row: row[EMITTER]).items():
         records = _add_resource(request.resource_logs, emitters[id_]).scope_logs.add().log_records
         for time_us, hi, lo, span, _, _, severity, lane, body, attributes in some:
             records.add(

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Executor
 from contextlib import contextmanager, nullcontext, suppress
 from functools import partial
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.collector.ingest.batch import LossName
@@ -63,8 +63,12 @@ _GATHER_PAUSE_S = 1.0
 """Under load, the collector delays a commit to gather enough requests for one of DuckDB's row
 groups. If the requests stop arriving, it does not try gathering again for this long.
 """
-_Queued = tuple[TelemetryDelivery, "asyncio.Future[Stored | SsGovernError]", float]
-"""A request, its outcome, and the time of its arrival."""
+
+
+class _Queued(NamedTuple):
+    delivery: TelemetryDelivery
+    outcome: asyncio.Future[Stored | SsGovernError]
+    arrived_s: float
 
 
 def _is_full(delivery: TelemetryDelivery) -> bool:
@@ -134,12 +138,12 @@ class Intake:
         future: asyncio.Future[Stored | SsGovernError] = loop.create_future()
         if delivery.signal == "metrics" and self._exceeds(_CROWDED):
             delivery = delivery._replace(is_samples_only=True)
-        entry = delivery, future, loop.time()
+        entry = _Queued(delivery, future, loop.time())
         self._queue.append(entry)
-        self._note_delay(entry[2] - self._queue[0][2])
-        self._note_sender(delivery.sender, entry[2])
+        self._note_delay(entry.arrived_s - self._queue[0].arrived_s)
+        self._note_sender(delivery.sender, entry.arrived_s)
         if _is_full(delivery):
-            self._has_full_batch, self._busy_until_s = True, entry[2] + _BUSY_S
+            self._has_full_batch, self._busy_until_s = True, entry.arrived_s + _BUSY_S
         if self._has_enough():
             self._arrived.set()
         try:
@@ -187,7 +191,7 @@ class Intake:
     def _gauge_load(self, now_s: float) -> None:
         # A few small requests wait only for a slow disk, which storing less would not cure.
         is_long = len(self._queue) >= _LONG_QUEUE or self.queued_bytes >= _SORTED_BYTES_MAX
-        waited_s = now_s - self._queue[0][2] if is_long and self._queue else 0.0
+        waited_s = now_s - self._queue[0].arrived_s if is_long and self._queue else 0.0
         self._gauge.on_round(now_s, waited_s, has_refused=self._has_refused)
         self._has_refused = False
         self._writer.shed(is_overloaded=self._gauge.is_lasting)
@@ -263,16 +267,16 @@ class Intake:
         records_before = self._stored_records()
         if self.queued_bytes < _SORTED_BYTES_MAX:
             # Small requests of one kind are decoded faster in a row, from the processor's caches.
-            taken.sort(key=lambda each: each[0].signal, reverse=True)
+            taken.sort(key=lambda each: each.delivery.signal, reverse=True)
         loop = asyncio.get_running_loop()
         write = partial(self._writer.write, may_defer=loop.time() < self._busy_until_s)
         outcomes = await self._in_thread(
-            partial(write, [each[0] for each in taken], self._wall_ms())
+            partial(write, [each.delivery for each in taken], self._wall_ms())
         )
         for (_, future, _), outcome in zip(taken, outcomes, strict=False):
             if not future.done():
                 future.set_result(outcome)
-        left = [each for each in taken[len(outcomes) :] if not each[1].done()]
-        self._queue.extendleft(sorted(left, key=lambda each: each[2], reverse=True))
-        self._has_full_batch = any(_is_full(each[0]) for each in self._queue)
+        left = [each for each in taken[len(outcomes) :] if not each.outcome.done()]
+        self._queue.extendleft(sorted(left, key=lambda each: each.arrived_s, reverse=True))
+        self._has_full_batch = any(_is_full(each.delivery) for each in self._queue)
         return len(outcomes), self._stored_records() - records_before

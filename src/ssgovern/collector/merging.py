@@ -247,7 +247,7 @@ def _latest_points(
     tallies: Iterable[SampleTally],
 ) -> dict[tuple[str, str], tuple[int, int, float, float]]:
     """Return the latest point for each name and labels, of which every collector may have one."""
-    return {each[3:5]: each.points[-1] for each in sorted(tallies) if each.points}
+    return {(each.name, each.labels): each.points[-1] for each in sorted(tallies) if each.points}
 
 
 def _latest(tallies: Iterable[SampleTally]) -> list[answers.LatestSample]:

@@ -169,15 +169,17 @@ def _increases(series: Sequence[MetricTally], steps: _Steps, kind: str) -> _Figu
     for each in series:
         zero = [(each.start_ms, 0, 0.0, 0.0, "")] if 0 < each.start_ms < each.points[0][0] else []
         for before, after in pairwise(zero + each.points):
-            increase = _Increase(after[2], after[3])
-            if after[2] != before[2]:
-                add_buckets(increase.buckets, b64decode(after[4]))
+            since_ms, _, old_count, old_sum, old_buckets = before
+            until_ms, _, new_count, new_sum, new_buckets = after
+            increase = _Increase(new_count, new_sum)
+            if new_count != old_count:
+                add_buckets(increase.buckets, b64decode(new_buckets))
             # A total that has fallen was reset, by a sender that gives no start time.
-            if after[2] >= before[2]:
-                increase.count, increase.sum = after[2] - before[2], after[3] - before[3]
-                add_buckets(increase.buckets, b64decode(before[4]) if increase.count else b"", -1)
-            for at_ms, length_ms in steps.within(before[0], after[0]):
-                found[at_ms].add(increase, length_ms / (after[0] - before[0]))
+            if new_count >= old_count:
+                increase.count, increase.sum = new_count - old_count, new_sum - old_sum
+                add_buckets(increase.buckets, b64decode(old_buckets) if increase.count else b"", -1)
+            for at_ms, length_ms in steps.within(since_ms, until_ms):
+                found[at_ms].add(increase, length_ms / (until_ms - since_ms))
     total = _Increase()
     for increase in found.values():
         total.add(increase, 1.0)

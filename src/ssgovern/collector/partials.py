@@ -24,6 +24,7 @@ from ssgovern.capabilities.telemetry.answers import (
 from ssgovern.capabilities.telemetry.gaps import HELD_MS
 from ssgovern.capabilities.telemetry.rule_counts import RuleCounts
 from ssgovern.collector import span_reads
+from ssgovern.collector.ingest.fields import LOG_ATTRIBUTES, LOG_BODY, SPAN_ENCODED, SPAN_FAILED
 from ssgovern.collector.log_answers import around
 from ssgovern.collector.notable import NotableQuery
 from ssgovern.collector.store import records
@@ -219,8 +220,9 @@ def _add_trace(
     # Extend the range into the future, to find the newest spans of a sender whose clock is ahead.
     scope = scope._replace(until_ms=scope.until_ms + limits.TELEMETRY_FUTURE_S * 1000)
     found, is_cut = span_reads.trace_spans(store, scope, trace_id)
-    found.sort(key=lambda each: not each.row[9])  # Failed spans are the last to be left out.
-    kept = found[: _fitting([len(each.row[-1]) for each in found])]
+    # Failed spans are the last to be left out.
+    found.sort(key=lambda each: not each.row[SPAN_FAILED])
+    kept = found[: _fitting([len(each.row[SPAN_ENCODED]) for each in found])]
     partial.spans, partial.resources = (
         list(map(records.whole_span, kept)),
         records.resources_of(kept),
@@ -246,7 +248,9 @@ def _add_lines_around(
 
 
 def _add_logs(partial: PartialAnswer, logs: list[records.StoredLog]) -> None:
-    kept = _fitting([len((each.row[-2] + each.row[-1]).encode()) for each in logs])
+    kept = _fitting(
+        [len((each.row[LOG_BODY] + each.row[LOG_ATTRIBUTES]).encode()) for each in logs]
+    )
     partial.logs = list(map(records.line_of, logs[:kept]))
     partial.more |= kept < len(logs)
 

@@ -9,6 +9,7 @@ from ssgovern.capabilities.telemetry import limits, queries
 from ssgovern.capabilities.telemetry.answers import SpanSummary
 from ssgovern.capabilities.telemetry.peers import WAITING
 from ssgovern.collector.ingest.conventions import CLIENT, CONSUMER, SERVER
+from ssgovern.collector.ingest.fields import TIME_US
 from ssgovern.collector.store.database import QueryScope
 from ssgovern.collector.store.records import (
     RecordStore,
@@ -94,7 +95,7 @@ def sampled_requests(
     found = store.choose_spans(scope, choice, _REQUESTS_READ)
     if len(found) > query.limit:
         # There are enough requests to prefer those whose other spans have arrived.
-        earlier = scope._replace(until_ms=found[0].row[0] // 1000 - _ARRIVAL_MS)
+        earlier = scope._replace(until_ms=found[0].row[TIME_US] // 1000 - _ARRIVAL_MS)
         settled = store.choose_spans(earlier, choice, _REQUESTS_READ)
         found = settled if len(settled) >= query.limit else found
 

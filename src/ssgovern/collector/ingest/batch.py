@@ -14,6 +14,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import CallView, Sign
+from ssgovern.collector.ingest.fields import EMITTER
 from ssgovern.collector.ingest.metric_points import SentPoint
 from ssgovern.collector.ingest.span_table import SpanTable
 from ssgovern.errors import LimitExceededError, SsGovernError
@@ -319,8 +320,8 @@ class TelemetryBatch:
     def drop_records(self, why: str) -> None:
         """Remove all spans and logs, and count them as lost."""
         for what, ids in (
-            ("spans", Counter(row[5] for row in self.spans)),
-            ("logs", Counter(row[5] for row in self.logs)),
+            ("spans", Counter(row[EMITTER] for row in self.spans)),
+            ("logs", Counter(row[EMITTER] for row in self.logs)),
         ):
             for id_, count in ids.items():
                 self.lose(self.emitters[id_], what, why, count)

@@ -36,6 +36,14 @@ from ssgovern.collector.ingest.conventions import (
     address_in_url,
     call_of,
 )
+from ssgovern.collector.ingest.fields import (
+    GROUP_ENCODINGS,
+    GROUP_HISTOGRAM,
+    GROUP_NAMES,
+    TRAIT_CALL,
+    TRAIT_FAILED,
+    TRAIT_KIND,
+)
 from ssgovern.collector.ingest.instance_names import marks_in, under_registered_id
 from ssgovern.collector.ingest.own_ports import calls_own_port
 from ssgovern.collector.ingest.span_groups import CallTraits, SpanGroup, group_spans
@@ -205,11 +213,11 @@ class _EmitterSpans:
             self._batch.lose(self._emitter, "spans", "clock", corrected)
         waits = []
         for traits, group in groups.items():
-            kind, call = traits[0], call_of(traits[2])
-            if kind == CLIENT and calls_own_port(call, group[2]):
+            kind, call = traits[TRAIT_KIND], call_of(traits[TRAIT_CALL])
+            if kind == CLIENT and calls_own_port(call, group[GROUP_ENCODINGS]):
                 continue
             if self._default_lane:
-                self._batch.add_own_signs(self._emitter, "in-lane", 0, group[3])
+                self._batch.add_own_signs(self._emitter, "in-lane", 0, group[GROUP_HISTOGRAM])
             # RabbitMQ pushes messages, so its consumers' spans cover work whatever they are called.
             is_pushed = kind == CONSUMER and call.peer == "rabbitmq"
             if kind in (CLIENT, CONSUMER) and call.is_wait and not is_pushed:
@@ -224,7 +232,7 @@ class _EmitterSpans:
             elif kind == SERVER and self._sender.is_go and not call.route:
                 for route, some in self._split(traits, group, _path_in):
                     self._add_incoming(traits, some, route)
-            elif kind == CONSUMER and not traits[2] and set(group[1]) == {_POLL}:
+            elif kind == CONSUMER and not traits[TRAIT_CALL] and set(group[GROUP_NAMES]) == {_POLL}:
                 self._store(traits, group, "", WAITING, self._default_lane)
             elif kind in (SERVER, CONSUMER):
                 self._add_incoming(traits, group)
@@ -255,7 +263,7 @@ class _EmitterSpans:
         plausible, now_us = self._batch.plausible_us, self._batch.now_ms * 1000
         found = group_spans(encodings, plausible.start, now_us, plausible.stop, self._unjoined)
         for group in found[0].values() if self._weight != 1.0 else ():
-            _scale(group[3], self._weight)
+            _scale(group[GROUP_HISTOGRAM], self._weight)
         return found
 
     def _split(
@@ -307,7 +315,7 @@ class _EmitterSpans:
             or batch.now_ms - (self._book.consuming.get((*own, call.peer)) or 0) >= _CONSUMING_MS
         ):
             instant: CallHistogram = {}
-            for (time_s, _), count in group[3].items():
+            for (time_s, _), count in group[GROUP_HISTOGRAM].items():
                 instant[time_s, CELL_MIN] = instant.get((time_s, CELL_MIN), 0) + count
             status, version = 5 if failed else 2, self._emitter.version
             name = CallKind(True, call.peer, call.route, "", status, lane, version)  # noqa: FBT003
@@ -318,9 +326,9 @@ class _EmitterSpans:
     def _add_unanswered(self, traits: CallTraits, group: SpanGroup) -> None:
         """Add HTTP calls without a status, some of whose outcomes only the whole span shows."""
         by_class: dict[int | None, list[bytes]] = {}
-        for each in group[2]:
+        for each in group[GROUP_ENCODINGS]:
             status_class = None
-            if not traits[1] and each in self._sender.answered:
+            if not traits[TRAIT_FAILED] and each in self._sender.answered:
                 status_class = 2
             elif self._sender.is_go and _GO_CANCELLED in each:
                 status_class = ABANDONED

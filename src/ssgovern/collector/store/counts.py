@@ -36,6 +36,7 @@ from ssgovern.collector.ingest.batch import (
     TelemetryBatch,
     add_histogram,
 )
+from ssgovern.collector.ingest.fields import EMITTER, TIME_US
 from ssgovern.collector.ingest.span_table import Column
 from ssgovern.collector.store.columns import append_columns
 from ssgovern.collector.store.database import Connection, Database, Row, append
@@ -161,7 +162,9 @@ def _signs_of(batches: Sequence[TelemetryBatch]) -> dict[SignKey, int]:
         emitters |= batch.emitters
         for key, count in batch.signs.items():
             signs[key] += count
-    lines = Counter((row[0] // (INTERVAL_S * 10**6), row[5]) for e in batches for row in e.logs)
+    lines = Counter(
+        (row[TIME_US] // (INTERVAL_S * 10**6), row[EMITTER]) for e in batches for row in e.logs
+    )
     lines.update((at // (INTERVAL_S * 10**6), id_) for e in batches for at, id_ in e.counted_lines)
     for (interval, emitter_id), count in lines.items():
         sender = emitters[emitter_id]

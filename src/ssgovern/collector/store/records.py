@@ -26,6 +26,7 @@ from ssgovern.collector.ingest.batch import (
     LogRow,
     TelemetryBatch,
 )
+from ssgovern.collector.ingest.fields import EMITTER, SPAN_ENCODED, TIME_US
 from ssgovern.collector.ingest.logs import SEVERITIES, LevelName
 from ssgovern.collector.ingest.span_table import SpanRow
 from ssgovern.collector.store.database import QueryScope
@@ -206,10 +207,10 @@ def summary_of(span: StoredSpan) -> SpanSummary:
 
 def whole_span(span: StoredSpan) -> TraceSpan:
     """Return a span with its attributes and events."""
-    whole = Span.FromString(span.row[-1])
+    whole = Span.FromString(span.row[SPAN_ENCODED])
     # If the span's start time was corrected when it was stored, shift its events by the same
     # amount.
-    shift_us = span.row[0] - whole.start_time_unix_nano // 1000
+    shift_us = span.row[TIME_US] - whole.start_time_unix_nano // 1000
     events = [
         SpanEvent(
             time_us=each.time_unix_nano // 1000 + shift_us,
@@ -228,7 +229,7 @@ def whole_span(span: StoredSpan) -> TraceSpan:
             for each in whole.links
             if (len(each.trace_id), len(each.span_id)) == (16, 8) and any(each.trace_id)
         ],
-        resource=_span_id(span.row[5]),
+        resource=_span_id(span.row[EMITTER]),
     )
 
 
@@ -237,7 +238,7 @@ def resources_of(spans: Sequence[StoredSpan]) -> dict[str, dict[str, str]]:
 
     The result is keyed by the value that each span has in `TraceSpan.resource`.
     """
-    encoded = {_span_id(span.row[5]): span.emitter.resource for span in spans}
+    encoded = {_span_id(span.row[EMITTER]): span.emitter.resource for span in spans}
     return {key: texts_of(Resource.FromString(each).attributes) for key, each in encoded.items()}
 
 

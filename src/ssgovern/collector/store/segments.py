@@ -15,6 +15,7 @@ from ssgovern.capabilities.telemetry.queries import (
     TracesQuery,
 )
 from ssgovern.collector.ingest.batch import Emitter, LogRow, TelemetryBatch
+from ssgovern.collector.ingest.fields import LOG_ID, SPAN_DURATION_US, TIME_US
 from ssgovern.collector.ingest.span_table import SpanRow, span_columns
 from ssgovern.collector.store.columns import append_columns
 from ssgovern.collector.store.database import (
@@ -161,16 +162,16 @@ class DuckRecords:
             scope,
             query,
             where,
-            ("time_us desc", lambda row: -row[0])
+            ("time_us desc", lambda row: -row[TIME_US])
             if is_newest
-            else ("duration_us desc", lambda row: -row[8]),
+            else ("duration_us desc", lambda row: -row[SPAN_DURATION_US]),
             limit,
             replaced=_WITHOUT_ENCODED,
         )
         return [StoredSpan(*each) for each in found]
 
     def trace(self, scope: QueryScope, trace_id: str, limit: int) -> list[StoredSpan]:
-        order = "time_us", lambda row: row[0]
+        order = "time_us", lambda row: row[TIME_US]
         found = self._read("spans", scope, None, Conditions(), order, limit, trace_id)
         return [StoredSpan(*each) for each in found]
 
@@ -195,9 +196,9 @@ class DuckRecords:
             scope,
             RecordsQuery(service=choice.service),
             where,
-            ("time_us desc", lambda row: -row[0])
+            ("time_us desc", lambda row: -row[TIME_US])
             if choice.is_newest_first
-            else ("duration_us desc", lambda row: -row[8]),
+            else ("duration_us desc", lambda row: -row[SPAN_DURATION_US]),
             limit,
             choice.trace_ids[0] if len(traces) == 1 else "",
             "" if choice.is_whole else _WITHOUT_ENCODED,
@@ -208,7 +209,7 @@ class DuckRecords:
         self, scope: QueryScope, query: LogsQuery, limit: int, *, oldest: bool = False
     ) -> list[StoredLog]:
         sign, way = (1, "asc") if oldest else (-1, "desc")
-        order = f"time_us {way}, id {way}", lambda row: (sign * row[0], sign * row[4])
+        order = f"time_us {way}, id {way}", lambda row: (sign * row[TIME_US], sign * row[LOG_ID])
         where = line_conditions(query)
         found = self._read("logs", scope, query, where, order, limit, query.trace_id)
         return [StoredLog(*each) for each in found]
@@ -317,7 +318,7 @@ class DuckRecords:
                 if unknown := {row[_EMITTER] for row in found} - emitters.keys():
                     ids = ", ".join(map(str, unknown))
                     sql = f"select * from {file.alias}.emitters where id in ({ids})"
-                    emitters |= {row[0]: Emitter(*row[1:]) for row in fetch(reader, sql)}
+                    emitters |= {id_: Emitter(*rest) for id_, *rest in fetch(reader, sql)}
                 rows = sorted(rows + found, key=order[1])[:limit]
                 if len(rows) == limit and is_newest:
                     since_us = rows[-1][0]

@@ -35,6 +35,7 @@ from ssgovern.collector.ingest.batch import (
     TelemetryBatch,
     hashed,
 )
+from ssgovern.collector.ingest.fields import EMITTER, TIME_US
 from ssgovern.collector.ingest.logs import SEVERITIES
 from ssgovern.collector.store.database import QueryScope, regex_of
 from ssgovern.collector.store.logsql_search import line_filters, span_pipes
@@ -177,13 +178,15 @@ class VictoriaRecords:
         spans = self._select(scope, filters, f"sort by (_time) limit {limit}", _span_of)
         if not spans:
             return spans
-        times = scope._replace(since_ms=spans[0].row[0] // 1000, until_ms=spans[-1].row[0] // 1000)
-        ids = {str(span.row[5]) for span in spans}
+        times = scope._replace(
+            since_ms=spans[0].row[TIME_US] // 1000, until_ms=spans[-1].row[TIME_US] // 1000
+        )
+        ids = {str(span.row[EMITTER]) for span in spans}
         filters = [_emitter_filters(times), f"emitter:in({', '.join(ids)})"]
         pipes = f"uniq by (emitter, otlp) limit {len(ids)}"
         resources = dict(self._select(scope, filters, pipes, _resource_of))
         return [
-            StoredSpan(emitter._replace(resource=resources.get(row[5], b"")), row)
+            StoredSpan(emitter._replace(resource=resources.get(row[EMITTER], b"")), row)
             for emitter, row in spans
         ]
 
