@@ -14,7 +14,7 @@ import sqlalchemy
 from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 from sqlalchemy.orm import Session, scoped_session, sessionmaker
 
-from ssgovern.sdk.transactions.either import resolved
+from ssgovern.sdk.transactions.sync_adapter import resolved
 
 
 class SqliteFile(NamedTuple):

@@ -1,8 +1,8 @@
 """Wraps an ASGI application: registers it once its server listens, and drains it on shutdown.
 
 The `lifespan` protocol reports only startup and completed shutdown; the module `listening` detects
-when the server starts to listen, and `stopping` when it is told to stop. `server_loop` stands in
-where a server has no `lifespan`. Requests go through `asgi_middleware`.
+when the server starts to listen, and `graceful_shutdown` when it is told to stop. `server_loop`
+stands in where a server has no `lifespan`. Requests go through `asgi_middleware`.
 
 Invariants: the wrapper opens no connection and intercepts no signal until the server has started
 the application in its worker process; a registry outage does not block startup or shutdown.
@@ -17,8 +17,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import TypeVar, Unpack, cast
 
+from ssgovern.asgi.graceful_shutdown import Stopping
 from ssgovern.asgi.server_loop import LoopSearch
-from ssgovern.asgi.stopping import Stopping
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Status
 from ssgovern.runtime.tasks import cancelled

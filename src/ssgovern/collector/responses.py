@@ -7,7 +7,7 @@ from functools import lru_cache
 from google.protobuf.message import Message
 
 from ssgovern.collector.ingest.deliveries import RESPONSES, Signal
-from ssgovern.collector.ingest.ordinary import COUNTED_ONLY
+from ssgovern.collector.ingest.sampling import COUNTED_ONLY
 from ssgovern.collector.writer import Stored
 from ssgovern.errors import ErrorCode, NotFoundError, SsGovernError
 from ssgovern.wire.pb.telemetry_pb2 import TelemetryReceipt

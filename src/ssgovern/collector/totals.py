@@ -15,7 +15,7 @@ from itertools import accumulate
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallTotal, CallView, TelemetryLoss
-from ssgovern.capabilities.telemetry.rooms import SharedRoom
+from ssgovern.capabilities.telemetry.quotas import SharedRoom
 from ssgovern.collector.ingest.batch import (
     CALLERS_VIEWS,
     CELL_MAX,

@@ -29,7 +29,7 @@ from ssgovern.collector.ingest.deliveries import (
     read_delivery,
 )
 from ssgovern.collector.ingest.logs import ArrivalOrder
-from ssgovern.collector.ingest.ordinary import drop_ordinary
+from ssgovern.collector.ingest.sampling import drop_ordinary
 from ssgovern.collector.priority import QueryPriority
 from ssgovern.collector.store.counts import CountStore
 from ssgovern.collector.store.journal import RequestJournal

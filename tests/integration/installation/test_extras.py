@@ -45,7 +45,7 @@ def installed_by(extra: str) -> set[str]:
     [
         ("cli", "cli.app cli.run.command"),
         ("server", "server.node.process server.node.http"),
-        ("gateway", "gateway.commands.gateway gateway.agent.beside"),
+        ("gateway", "gateway.commands.gateway gateway.agent.sidecar_setup"),
     ],
 )
 def test_an_extra_is_enough_for_its_commands(extra: str, modules: str) -> None:

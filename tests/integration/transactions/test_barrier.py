@@ -32,7 +32,7 @@ from support.waiting import wait_until
 import ssgovern
 from ssgovern import InvalidArgumentError, Refused, Step
 from ssgovern.sdk.transactions.barrier_table import CREATE, BarrierTables
-from ssgovern.sdk.transactions.either import resolved
+from ssgovern.sdk.transactions.sync_adapter import resolved
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _CLIENT = ssgovern.connect().capability("transactions")

@@ -34,7 +34,7 @@ from support.waiting import wait_until
 
 import ssgovern
 from ssgovern import InvalidArgumentError, Step
-from ssgovern.sdk.transactions.either import resolved
+from ssgovern.sdk.transactions.sync_adapter import resolved
 
 _KINDS = ("sqlite", "postgresql", "mysql")
 _BLOCKING = {"sqlite": "pysqlite", "postgresql": "psycopg", "mysql": "pymysql"}

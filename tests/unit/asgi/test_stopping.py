@@ -12,7 +12,7 @@ import pytest
 import uvloop
 from support.waiting import until
 
-from ssgovern.asgi.stopping import Stopping
+from ssgovern.asgi.graceful_shutdown import Stopping
 
 LOOPS = (asyncio.new_event_loop, uvloop.new_event_loop)
 

@@ -12,7 +12,7 @@ from functools import partial
 from typing import Any
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import demanding, guards
+from ssgovern.capabilities.configuration import guards, required_rights
 from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
@@ -156,7 +156,7 @@ def _drafted(
             then=lambda _: _drafted(call, request, then, is_publish=is_publish),
         )
         return
-    demanding.check_right_from_nacos(call, draft.location.name, version)
+    required_rights.check_right_from_nacos(call, draft.location.name, version)
     validation = draft.validation
     if validation is None:
         then(call, draft)
@@ -176,7 +176,9 @@ def _drafted(
         check()
     else:
         # Rights come first, so that a conflict with another team's item names the missing grant.
-        demanding.check_version(call, draft.location.name, version, validation.text.content, check)
+        required_rights.check_version(
+            call, draft.location.name, version, validation.text.content, check
+        )
 
 
 async def _fetch_group_schema(call: NativeRequest[Any], topic: ServiceKey) -> None:
@@ -230,7 +232,7 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
         # A proposal that is not pending may have been approved by an earlier try of this request.
         wanted = pb.ReadConfigProposalRequest(item=item, proposal=request.proposal)
         with suppress(NotFoundError):
-            return demanding.check_proposal(call, call.service.proposal(wanted), propose)
+            return required_rights.check_proposal(call, call.service.proposal(wanted), propose)
     return propose()
 
 

@@ -12,7 +12,7 @@ from ssgovern.capabilities.telemetry.alarms.bodies import AlarmOverview
 from ssgovern.capabilities.telemetry.answers import CollectorList, CollectorState
 from ssgovern.capabilities.telemetry.history import short_history
 from ssgovern.capabilities.telemetry.service import child_id
-from ssgovern.cli.doctor.reaching import why_closed
+from ssgovern.cli.doctor.connectivity import why_closed
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.model import NodeId
 from ssgovern.model.hosts import is_loopback

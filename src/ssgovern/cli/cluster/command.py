@@ -32,7 +32,7 @@ from ssgovern.cli.cluster.view import (
     status_document,
 )
 from ssgovern.cli.connection import connected
-from ssgovern.cli.doctor import reaching
+from ssgovern.cli.doctor import connectivity
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, print_facts, print_json, print_table, visible
@@ -96,7 +96,7 @@ async def status_(target: Target) -> int:
 
 
 async def _members_among(target: Target) -> list[str]:
-    reached = await reaching.reach_all(target, reaching.given_addresses(target))
+    reached = await connectivity.reach_all(target, connectivity.given_addresses(target))
     return [each.address for each in reached if not each.failed and each.cluster_id]
 
 

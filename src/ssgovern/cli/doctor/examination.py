@@ -14,7 +14,7 @@ from statistics import median_low
 from ssgovern.cli.cluster.health import ask_health, status_of
 from ssgovern.cli.components import CommandComponents
 from ssgovern.cli.connection import connected
-from ssgovern.cli.doctor import reaching
+from ssgovern.cli.doctor import connectivity
 from ssgovern.cli.doctor.visit import DoctorCheck, DoctorVisit, namespaces_of
 from ssgovern.cli.options import Target
 from ssgovern.components import with_component
@@ -59,7 +59,7 @@ async def examine(target: Target, depth: pb.HealthDepth) -> Examination:
     """Examine the cluster to which most of the target's addresses lead."""
     # An unreadable token is the caller's mistake, and must not count against the nodes.
     token_of(target.token, b"")
-    given = await reaching.reach_all(target, reaching.given_addresses(target))
+    given = await connectivity.reach_all(target, connectivity.given_addresses(target))
     clusters = Counter(each.cluster_id for each in given if not each.failed)
     if not clusters:
         return Examination([replace(e.finding("given with --server"), level="bad") for e in given])
@@ -73,12 +73,12 @@ async def examine(target: Target, depth: pb.HealthDepth) -> Examination:
         if joining := [each.address for each in given if each.is_joining]:
             # The cluster may have formed since these nodes were asked.
             given = [each for each in given if not each.is_joining]
-            given += await reaching.reach_all(target, joining)
+            given += await connectivity.reach_all(target, joining)
         # A node that stands alone advertises no address.
         advertised = [n.address for n in status.nodes if n.live and n.address not in known]
-        others = await reaching.reach_all(target, filter(None, advertised))
-        found.findings += reaching.check_reached(status, given, others)
-        found.findings += await reaching.check_other_ports(status, facts)
+        others = await connectivity.reach_all(target, filter(None, advertised))
+        found.findings += connectivity.check_reached(status, given, others)
+        found.findings += await connectivity.check_other_ports(status, facts)
         if is_admin and status.nodes:
             found.findings += check_list(status, facts)
             found.findings += await _check_contents(registry, status, found)

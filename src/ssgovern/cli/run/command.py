@@ -21,8 +21,8 @@ from ssgovern.cli.run.servers import is_wsgi_server
 from ssgovern.cli.saved_logins import token_variable
 from ssgovern.cli.services.instances import instance_options
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.gateway.commands.beside import ProgramProxy, ProxyChoice
 from ssgovern.gateway.commands.options import proxy_options
+from ssgovern.gateway.commands.sidecar import ProgramProxy, ProxyChoice
 from ssgovern.sdk.client.connecting.credentials import token_of
 from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
 from ssgovern.sdk.telemetry.programs.reporter import LogSources, ProgramReporter

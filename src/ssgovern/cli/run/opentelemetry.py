@@ -22,7 +22,7 @@ from ssgovern.sdk.client.connecting.credentials import FILE_CHECK_S
 from ssgovern.sdk.client.connecting.tls import Tls
 from ssgovern.sdk.client.registering.presence import Place
 from ssgovern.sdk.client.registry import Registry
-from ssgovern.sdk.telemetry.following import CollectorFinder
+from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder
 
 _EXPORTER, _ATTRIBUTES = "OTEL_EXPORTER_OTLP_", "OTEL_RESOURCE_ATTRIBUTES"
 _OVERRIDING = re.compile(rf"{_EXPORTER}(\w+_)?(ENDPOINT|HEADERS|PROTOCOL|CERTIFICATE)").fullmatch

@@ -30,7 +30,7 @@ from ssgovern.collector.ingest.batch import (
     short,
 )
 from ssgovern.collector.ingest.instance_names import under_registered_id
-from ssgovern.collector.ingest.ordinary import is_sampled
+from ssgovern.collector.ingest.sampling import is_sampled
 from ssgovern.sdk.telemetry import log_text
 from ssgovern.wire.codec import decode
 

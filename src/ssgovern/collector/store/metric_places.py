@@ -14,7 +14,7 @@ from dataclasses import dataclass
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.metric_answers import ANY_METRIC, loss_of
-from ssgovern.capabilities.telemetry.rooms import NAMESPACE_FACTOR
+from ssgovern.capabilities.telemetry.quotas import NAMESPACE_FACTOR
 from ssgovern.collector.ingest.batch import LossName, hashed
 from ssgovern.collector.ingest.metric_points import (
     BUCKET_BYTES,

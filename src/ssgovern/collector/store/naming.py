@@ -11,7 +11,7 @@ from typing import Any, Generic, TypeVar
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallView
-from ssgovern.capabilities.telemetry.rooms import SharedRoom
+from ssgovern.capabilities.telemetry.quotas import SharedRoom
 from ssgovern.collector.ingest.batch import (
     OTHER,
     AttemptName,

@@ -14,8 +14,8 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.run.checks import CheckSchedule, Readiness, parse_check
 from ssgovern.cli.run.lifetime import StopSignals, announcer, first, keep_registered
 from ssgovern.cli.services.instances import instance_options
-from ssgovern.gateway.commands.beside import ProgramProxy, ProxyChoice
 from ssgovern.gateway.commands.options import proxy_options
+from ssgovern.gateway.commands.sidecar import ProgramProxy, ProxyChoice
 from ssgovern.model import ServiceKey, check_key
 from ssgovern.sdk.client.registering.presence import Place, Presence
 

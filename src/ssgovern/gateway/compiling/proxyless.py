@@ -15,7 +15,7 @@ from ssgovern.gateway.compiling.conditions import Condition, HeaderTest, every
 from ssgovern.gateway.compiling.facts import Facts, known_to
 from ssgovern.gateway.compiling.model import ProxyIdentity, Resource, duration, extension
 from ssgovern.gateway.xds.resources import ADS
-from ssgovern.sdk.calls.breaking import statuses_of
+from ssgovern.sdk.calls.circuit_breakers import statuses_of
 from ssgovern.sdk.rules.language import model
 
 _CODES = {400: 3, 401: 16, 403: 7, 404: 5, 409: 10, 429: 8, 499: 1, 500: 13, 501: 12, 504: 4}

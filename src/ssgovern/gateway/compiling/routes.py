@@ -29,7 +29,7 @@ from ssgovern.gateway.compiling.conditions import (
 )
 from ssgovern.gateway.compiling.facts import Facts
 from ssgovern.gateway.compiling.model import Resource, digest, duration, extension
-from ssgovern.sdk.calls.breaking import statuses_of
+from ssgovern.sdk.calls.circuit_breakers import statuses_of
 from ssgovern.sdk.calls.context import XID_HEADERS
 from ssgovern.sdk.calls.plans import DEFAULT_CALL, DEFAULT_EJECTION
 from ssgovern.sdk.rules.language import model

@@ -35,7 +35,7 @@ class Reporting(Body):
 
 async def _reporting(context: ApiContext, request: ApiRequest) -> Answer:
     # Imported at the first request, so that a node starts without the SDK.
-    from ssgovern.sdk.telemetry import following, settings
+    from ssgovern.sdk.telemetry import collector_discovery, settings
 
     key = valid_key(request.path["namespace"], DEFAULT_GROUP, request.path["service"])
     access, who, cluster = context.access, request.scope.get(WHO), context.backend.cluster_client
@@ -48,7 +48,7 @@ async def _reporting(context: ApiContext, request: ApiRequest) -> Answer:
     problem = ""
     for name in (settings.NAMESPACE_ITEM, settings.item_of(key.service)):
         try:
-            changes |= following.read_item(name, await items.get(name, masked=True))
+            changes |= collector_discovery.read_item(name, await items.get(name, masked=True))
         except NotFoundError:
             continue
         except InvalidArgumentError as error:

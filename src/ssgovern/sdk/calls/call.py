@@ -17,7 +17,7 @@ from typing import Literal, Protocol
 
 from ssgovern.model.instance import version_of
 from ssgovern.sdk.calls import context as contexts
-from ssgovern.sdk.calls.breaking import (
+from ssgovern.sdk.calls.circuit_breakers import (
     NO_PERMIT,
     PROBE_PATIENCE_S,
     BreakerGroup,

@@ -16,7 +16,7 @@ from itertools import accumulate
 from math import inf
 from typing import NamedTuple
 
-from ssgovern.sdk.calls.breaking import statuses_of
+from ssgovern.sdk.calls.circuit_breakers import statuses_of
 from ssgovern.sdk.calls.limiters.limiting import Bulkhead, Limiter, RateLimiter
 from ssgovern.sdk.calls.outside import NO_RETRY
 from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by

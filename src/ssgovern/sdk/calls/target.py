@@ -20,8 +20,8 @@ from weakref import WeakValueDictionary
 
 from ssgovern.model import Instance
 from ssgovern.sdk.calls import plans
-from ssgovern.sdk.calls.breaking import BreakerGroup, Circuit, SlidingCount
 from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.calls.circuit_breakers import BreakerGroup, Circuit, SlidingCount
 from ssgovern.sdk.calls.context import CURRENT
 from ssgovern.sdk.calls.limiters.limited_request import LOG_EVERY_S, GovernedFacts
 from ssgovern.sdk.calls.limiters.limiting import RateLimiter

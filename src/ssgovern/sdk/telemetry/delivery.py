@@ -15,7 +15,7 @@ from collections.abc import Mapping
 
 from ssgovern.errors import PermissionDeniedError, UnavailableError
 from ssgovern.sdk.telemetry import limits, posting
-from ssgovern.sdk.telemetry.following import CollectorFinder
+from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder
 from ssgovern.sdk.telemetry.outbox import ReportOutbox
 from ssgovern.sdk.telemetry.posting import CollectorEndpoint
 

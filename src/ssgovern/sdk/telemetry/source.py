@@ -28,8 +28,8 @@ from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry import limits
 from ssgovern.sdk.telemetry.abandoned import AbandonedCalls
+from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder, SettingsFeed
 from ssgovern.sdk.telemetry.delivery import ReportSender
-from ssgovern.sdk.telemetry.following import CollectorFinder, SettingsFeed
 from ssgovern.sdk.telemetry.inbox import BoundedInbox
 from ssgovern.sdk.telemetry.machine import MachineClaim, MachineSampler
 from ssgovern.sdk.telemetry.messages import (

@@ -55,7 +55,7 @@ class BlockingTransactionCalls(ABC):
     def clean_barrier(self, db: object, *, days: float = 7.0) -> int:
         """Delete old barrier rows of ended transactions; return their number."""
         from ssgovern.sdk.transactions.blocking_resource import through
-        from ssgovern.sdk.transactions.either import run_now
+        from ssgovern.sdk.transactions.sync_adapter import run_now
 
         thread, inner = self._opened()
         participant = participant_of(inner)

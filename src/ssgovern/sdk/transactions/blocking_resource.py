@@ -8,11 +8,11 @@ from contextlib import AbstractContextManager
 from typing import Any
 
 from ssgovern.sdk.blocking.thread import LoopThread
-from ssgovern.sdk.transactions.either import OnLoop, resolved, run_now
 from ssgovern.sdk.transactions.handlers import Connect
 from ssgovern.sdk.transactions.participant import Participant
 from ssgovern.sdk.transactions.resources import ResourceHandlers
 from ssgovern.sdk.transactions.step import Step
+from ssgovern.sdk.transactions.sync_adapter import OnLoop, resolved, run_now
 from ssgovern.sdk.transactions.values import Steps
 
 

@@ -93,7 +93,7 @@ class TransactionCalls(RegistryBase):
         block went on. Without it, the block commits with a warning, unless it has repeated a write
         that may have joined.
         """
-        from ssgovern.sdk.transactions.either import directly
+        from ssgovern.sdk.transactions.sync_adapter import directly
 
         return participant_of(self).initiator.transaction(name, timeout, on_failed_call, directly)
 
@@ -111,7 +111,7 @@ class TransactionCalls(RegistryBase):
 
         Rows of unfinished transactions stay. `db` is as in `Step.barrier`.
         """
-        from ssgovern.sdk.transactions.either import directly
+        from ssgovern.sdk.transactions.sync_adapter import directly
 
         participant = participant_of(self)
         return await participant.initiator.clean_barrier(

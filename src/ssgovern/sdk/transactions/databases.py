@@ -21,7 +21,7 @@ from typing import Any, NamedTuple
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.transactions.django_aliases import other_aliases_watched
-from ssgovern.sdk.transactions.either import resolved
+from ssgovern.sdk.transactions.sync_adapter import resolved
 
 SQLITE, POSTGRESQL, MYSQL = "sqlite", "postgresql", "mysql"
 _DIALECTS = {

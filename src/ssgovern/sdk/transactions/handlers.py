@@ -9,8 +9,8 @@ from typing import Any
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client import arguments
-from ssgovern.sdk.transactions.either import resolved
 from ssgovern.sdk.transactions.step import OrderName, Step
+from ssgovern.sdk.transactions.sync_adapter import resolved
 
 StepHandler = Callable[[Step], Any]
 Connect = Callable[[], Any]

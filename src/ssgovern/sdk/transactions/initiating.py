@@ -28,10 +28,10 @@ from ssgovern.sdk.transactions.barrier_table import BarrierTables
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.databases import database_of
 from ssgovern.sdk.transactions.discarding import discarded
-from ssgovern.sdk.transactions.either import EitherWith, OnLoop
 from ssgovern.sdk.transactions.failed_calls import FailedCalls
 from ssgovern.sdk.transactions.ids import checksum_of
 from ssgovern.sdk.transactions.step import OrderName, Step
+from ssgovern.sdk.transactions.sync_adapter import EitherWith, OnLoop
 from ssgovern.sdk.transactions.values import (
     ENDED,
     OnFailedCall,

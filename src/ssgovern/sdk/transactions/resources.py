@@ -9,9 +9,9 @@ from typing import Any, TypeVar
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.transactions import handlers, limits, validation
-from ssgovern.sdk.transactions.either import directly
 from ssgovern.sdk.transactions.participant import Participant
 from ssgovern.sdk.transactions.step import OrderName, Step
+from ssgovern.sdk.transactions.sync_adapter import directly
 from ssgovern.sdk.transactions.values import Steps
 
 H = TypeVar("H", bound=Callable[[Step], Any] | Callable[[Step, Any], Any])

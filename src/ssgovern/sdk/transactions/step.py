@@ -13,8 +13,8 @@ from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.transactions.barrier import Passage, guarded
 from ssgovern.sdk.transactions.barrier_table import BarrierTables
 from ssgovern.sdk.transactions.databases import database_of, is_passing
-from ssgovern.sdk.transactions.either import EitherWith
 from ssgovern.sdk.transactions.ids import key_of
+from ssgovern.sdk.transactions.sync_adapter import EitherWith
 from ssgovern.sdk.transactions.values import encode_result, results_from
 from ssgovern.wire.pb import transactions_pb2 as pb
 

@@ -16,7 +16,7 @@ from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.model.hosts import folded
 from ssgovern.runtime import Runtime
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.server.api.http.console.connecting import NodePorts
+from ssgovern.server.api.http.console.connection_guide import NodePorts
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.http.port.auth import Gate

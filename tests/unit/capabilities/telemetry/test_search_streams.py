@@ -13,7 +13,7 @@ from support.telemetry import NOW_MS, Stores, now_ms, report, span, spans_of
 from support.web import Site, in_loop
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.commands.following import followed
+from ssgovern.capabilities.telemetry.commands.log_tail import followed
 from ssgovern.capabilities.telemetry.queries import QUERIES
 from ssgovern.capabilities.telemetry.streaming import Document, search_pages
 from ssgovern.errors import DeadlineExceededError, LimitExceededError, UnavailableError

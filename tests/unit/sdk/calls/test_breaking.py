@@ -8,13 +8,13 @@ import pytest
 from support.call_cores import Ruled, instance, plant
 
 from ssgovern.errors import BreakerOpenError
-from ssgovern.sdk.calls.breaking import (
+from ssgovern.sdk.calls.call import GovernedCall
+from ssgovern.sdk.calls.circuit_breakers import (
     PROBE_PATIENCE_S,
     BreakerGroup,
     Circuit,
     SlidingCount,
 )
-from ssgovern.sdk.calls.call import GovernedCall
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.rules import limits
 

@@ -26,8 +26,8 @@ from ssgovern.sdk.calls.records.counts import (
 )
 from ssgovern.sdk.rules import limits as rule_limits
 from ssgovern.sdk.telemetry import limits as telemetry_limits
+from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder
 from ssgovern.sdk.telemetry.delivery import ReportSender
-from ssgovern.sdk.telemetry.following import CollectorFinder
 from ssgovern.sdk.telemetry.inbox import BoundedInbox
 from ssgovern.sdk.telemetry.messages import CallKind, LoggedLine, Measurement, kind_of
 from ssgovern.sdk.telemetry.outbox import ReportOutbox

@@ -9,7 +9,7 @@ from support.web import Site
 from test_http_console import HTML, ask
 
 from ssgovern.model import NodeId, Reach, ServiceKey
-from ssgovern.server.api.http.console.connecting import NodePorts
+from ssgovern.server.api.http.console.connection_guide import NodePorts
 from ssgovern.server.api.http.console.menu import menu_of
 from ssgovern.server.api.http.console.namespaces import has_right_in
 from ssgovern.server.service.access import Principal

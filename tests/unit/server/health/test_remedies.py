@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from support.health_reports import sound
 
-from ssgovern.cli.doctor.reaching import Reached
+from ssgovern.cli.doctor.connectivity import Reached
 from ssgovern.errors import Cause, PeerRefusedError
 from ssgovern.server.health.causes import with_causes
 from ssgovern.server.health.findings import found, from_wire, to_wire

@@ -14,7 +14,7 @@ from typing import Literal, TypeVar
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.rooms import in_turns
+from ssgovern.capabilities.telemetry.quotas import in_turns
 from ssgovern.errors import InvalidArgumentError
 
 EVERY = "*"

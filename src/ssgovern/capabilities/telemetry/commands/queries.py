@@ -11,7 +11,7 @@ from functools import partial
 import click
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.commands.following import followed
+from ssgovern.capabilities.telemetry.commands.log_tail import followed
 from ssgovern.capabilities.telemetry.history import history_ms, short_history
 from ssgovern.capabilities.telemetry.streaming import (
     SUMMARY,

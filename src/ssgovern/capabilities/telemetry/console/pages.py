@@ -8,11 +8,11 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry.console import (
-    beside,
     changes,
-    finding,
+    inline_figures,
     overview,
     rule_pages,
+    search,
     service_calls,
 )
 from ssgovern.capabilities.telemetry.console.addresses import (
@@ -103,11 +103,11 @@ def add(site: Site) -> None:
     site.on("GET", f"{HOME}/open-trace", _open_trace)
     site.namespaces.sources["telemetry"] = partial(_namespaces, site)
     alarms.add(site)
-    beside.add(site)
+    inline_figures.add(site)
     rule_pages.add(site)
     overview.add(site)
     changes.add(site)
-    finding.add(site)
+    search.add(site)
 
 
 async def _namespaces(site: Site, call: ConsoleCall) -> dict[str, int]:

@@ -105,7 +105,7 @@ async def _figures(
 
 
 async def _beside_rules(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
-    """Fill the slots in the table of rules; see `beside.py`."""
+    """Fill the slots in the table of rules; see `inline_figures.py`."""
     if call.path == f"{HOME}/rules":
         return Markup()
     group = {"group": "" if key.group == DEFAULT_GROUP else key.group}

@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from ssgovern.protocols.nacos import limits
 from ssgovern.protocols.nacos.followers import ListeningClient
-from ssgovern.protocols.nacos.grpc.attention import Attention
+from ssgovern.protocols.nacos.grpc.listener_liveness import Attention
 
 _VERSION = re.compile(r":v(\d{1,4})\.(\d{1,4})")
 

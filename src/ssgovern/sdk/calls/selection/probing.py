@@ -10,7 +10,7 @@ import threading
 from ssl import SSLContext
 from urllib.parse import quote
 
-from ssgovern.sdk.calls.breaking import Circuit
+from ssgovern.sdk.calls.circuit_breakers import Circuit
 from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.transport.http_probe import LINE_BYTES_MAX, status_of

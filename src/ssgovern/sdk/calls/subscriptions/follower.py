@@ -18,7 +18,7 @@ from functools import partial
 
 from ssgovern.errors import ClosedError
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.calls.breaking import Circuit
+from ssgovern.sdk.calls.circuit_breakers import Circuit
 from ssgovern.sdk.calls.fallbacks import missing_fallbacks
 from ssgovern.sdk.calls.guard import ServiceGuard
 from ssgovern.sdk.calls.limiters.limiting import Limiter

@@ -22,8 +22,8 @@ from typing import NamedTuple, Self
 from ssgovern.model import instance_id
 from ssgovern.sdk.client.registering.presence import Place
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder, SettingsFeed
 from ssgovern.sdk.telemetry.delivery import ReportSender
-from ssgovern.sdk.telemetry.following import CollectorFinder, SettingsFeed
 from ssgovern.sdk.telemetry.logs import SENT_PIPE
 from ssgovern.sdk.telemetry.machine import MachineClaim, MachineSampler
 from ssgovern.sdk.telemetry.messages import LoggedLine, encodable

@@ -22,7 +22,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmSilence,
     Sendable,
 )
-from ssgovern.capabilities.telemetry.rooms import in_turns
+from ssgovern.capabilities.telemetry.quotas import in_turns
 
 _PAUSE_MS_MIN, _PAUSE_MS_MAX = 10_000, 600_000
 _WAIT_S_MAX = 3_600

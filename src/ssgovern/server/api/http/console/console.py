@@ -62,7 +62,7 @@ from ssgovern.server.api.http.console.calls import (
     table_query_of,
     user_of,
 )
-from ssgovern.server.api.http.console.connecting import NodePorts
+from ssgovern.server.api.http.console.connection_guide import NodePorts
 from ssgovern.server.api.http.console.extensions import extensions
 from ssgovern.server.api.http.console.live import Streams
 from ssgovern.server.api.http.console.menu import menu_of

@@ -5,7 +5,8 @@ import java.util.HashMap;
 import java.util.Map;
 
 /**
- * The state of a breaker for one instance, method or service. Mirrors {@code calls/breaking.py}.
+ * The state of a breaker for one instance, method or service. Mirrors {@code
+ * calls/circuit_breakers.py}.
  *
  * <p>An admitted call gets a permit, and its outcome counts only while that permit is valid.
  * Invariants: a half-open circuit admits {@code probe.calls} calls, and closes only when all have

@@ -114,7 +114,7 @@ class ProgramProxy:
 
     def _planned(self) -> AbstractAsyncContextManager[Agent]:
         try:
-            from ssgovern.gateway.agent import beside
+            from ssgovern.gateway.agent import sidecar_setup
         except ModuleNotFoundError as error:
             raise ConfigError(
                 f"--proxy and --xds need the package {error.name}:"
@@ -129,8 +129,8 @@ class ProgramProxy:
             inbound = None
             if choice.proxy_port is not None and choice.program_port is not None:
                 host = _inbound_host(place.get("host"), self._target.server)
-                inbound = beside.InboundPort(host, choice.proxy_port, choice.program_port)
-            ports = beside.SidecarPorts(choice.listen_port or _free_port(), inbound)
+                inbound = sidecar_setup.InboundPort(host, choice.proxy_port, choice.program_port)
+            ports = sidecar_setup.SidecarPorts(choice.listen_port or _free_port(), inbound)
             if os.environ.get("http_proxy") and choice.listen_port is None:
                 announce("--proxy replaces http_proxy: plain HTTP no longer goes through that one")
             self.variables |= proxy_variables(ports.outbound, os.environ, has_xds=choice.has_xds)
@@ -140,11 +140,11 @@ class ProgramProxy:
             if os.environ.get("GRPC_XDS_BOOTSTRAP"):
                 raise ConfigError("gRPC would read GRPC_XDS_BOOTSTRAP and ignore --xds: unset it")
         port = choice.proxy_port or choice.program_port or 0
-        served = beside.ServedPlace(place.get("instance_id") or "", own["host"], port)
-        plan = beside.SidecarPlan(
+        served = sidecar_setup.ServedPlace(place.get("instance_id") or "", own["host"], port)
+        plan = sidecar_setup.SidecarPlan(
             key, labels, ports, choice.has_xds, choice.envoy, served, choice.upstream_ca
         )
-        return beside.agent_for(plan, self.registry, self._directory, announce)
+        return sidecar_setup.agent_for(plan, self.registry, self._directory, announce)
 
 
 def proxy_variables(port: int, environ: Mapping[str, str], *, has_xds: bool) -> dict[str, str]:
