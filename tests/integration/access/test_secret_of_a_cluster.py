@@ -15,6 +15,7 @@ from support.forked import run_forked
 from support.ports import free_port
 
 import ssgovern
+from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.service.access import new_token
@@ -102,7 +103,7 @@ def test_the_secret_is_changed_under_load(tmp_path: Path) -> None:
                             assert (said["step"], said["todo"]) == (step, [2, 3])
                     said = await cluster.rotate()
                     assert said["step"] == {"add": "remove", "remove": "begin"}[step]
-            over_http.cancel()
+            await cancelled(over_http)
             assert len(answers) > 100
             assert {*answers} <= {200, 201}
             status = await until_status(registry, is_whole(3))

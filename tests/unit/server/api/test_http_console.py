@@ -334,7 +334,7 @@ def test_numbers_are_written_for_people() -> None:
         "2 h 1 min",
         "1 d 1 h",
     ]
-    assert dom_id("s", "a/b", "..") == dom_id("s", "a/b", "..")
+    assert dom_id("s", "a/b", "..") == "s-a_2Fb-.."
     assert not re.search(r"[\s\"'<>&%/]", dom_id("i", "a b\"'<>&/%"))
 
 

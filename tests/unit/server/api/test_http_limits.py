@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager, suppress
 from typing import Any
 
 import pytest
+from support.access_site import Guarded, bearer
 from support.builders import ORDERS
 from support.waiting import until
 from support.web import FarNodes, Site, in_loop
@@ -20,6 +21,7 @@ from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.port.server import Bounds, HttpServer
 from ssgovern.server.node.http import HttpPort
 from ssgovern.wire.frames import MessageType
+from ssgovern.wire.pb.native_pb2 import AuditRequest
 
 LIVE = b"GET /healthz/live HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n"
 
@@ -55,8 +57,10 @@ class Port:
 
 
 @asynccontextmanager
-async def serving(bounds: Bounds, proxies: str = "") -> AsyncIterator[Port]:
-    site = Site()
+async def serving(
+    bounds: Bounds, proxies: str = "", kind: type[Site] = Site
+) -> AsyncIterator[Port]:
+    site = kind()
     server = HttpServer(
         site.front, lambda: 1_700_000_000_000, bounds, outside=ProxySettings("", proxies)
     )
@@ -75,9 +79,15 @@ async def serving(bounds: Bounds, proxies: str = "") -> AsyncIterator[Port]:
         await asyncio.sleep(0.01)
 
 
-def on_port(body: Callable[[Port], Awaitable[None]], *, proxies: str = "", **bounds: int) -> None:
+def on_port(
+    body: Callable[[Port], Awaitable[None]],
+    *,
+    proxies: str = "",
+    kind: type[Site] = Site,
+    **bounds: int,
+) -> None:
     async def run() -> None:
-        async with serving(Bounds(**bounds), proxies) as port:
+        async with serving(Bounds(**bounds), proxies, kind) as port:
             await body(port)
 
     in_loop(run)
@@ -504,14 +514,18 @@ def test_stopping_does_not_wait_for_other_nodes() -> None:
         _, writer = await port.connect()
         writer.write(
             b"DELETE /api/v1/namespaces/prod/services/default/orders/instances/a HTTP/1.1\r\n"
-            b"host: 127.0.0.1\r\n\r\n"
+            b"host: 127.0.0.1\r\nauthorization: %b\r\n\r\n"
+            % bearer("operator")["authorization"].encode()
         )
         await until(lambda: bool(cluster_client.asked))
         async with asyncio.timeout(limits.HTTP_STOP_MS / 1000.0 + 1.0):
             await HttpPort(port.site.front, console, port.server, cluster_client).stop()  # type: ignore[arg-type]
         writer.close()
+        assert isinstance(port.site, Guarded)
+        [entry] = port.site.audit.page(AuditRequest()).entries
+        assert (entry.action, entry.outcome) == ("delete", "closed")
 
-    on_port(body)
+    on_port(body, kind=Guarded)
 
 
 def test_two_servers_listen_on_one_port_only_if_both_share_it() -> None:
