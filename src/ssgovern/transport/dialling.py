@@ -36,9 +36,24 @@ class _DnsCache:
         pending lookup alive.
         """
         self.addresses: dict[str, list[str]] = {}
+        self.sources: dict[tuple[str, int], str] = {}
+        """The address from which each linked peer has connected, by its advertised address."""
+        self.earlier_sources: dict[tuple[str, int], str] = {}
 
 
 _names: WeakKeyDictionary[asyncio.AbstractEventLoop, _DnsCache] = WeakKeyDictionary()
+
+
+def note_source(host: str, port: int, source: str | None) -> None:
+    """Note from where the authenticated peer `host:port` is connected; None if it no longer is.
+
+    DNS caches keep the old address of a replaced pod for a while, so `connect` tries this one too.
+    """
+    names = _names.setdefault(asyncio.get_running_loop(), _DnsCache())
+    if (before := names.sources.pop((host, port), "")) in names.addresses.get(host, ()):
+        names.earlier_sources[host, port] = before
+    if source is not None:
+        names.sources[host, port] = source.removeprefix("::ffff:")
 
 
 async def connect(make: Callable[[], P], host: str, port: int) -> P:
@@ -66,7 +81,7 @@ async def connect(make: Callable[[], P], host: str, port: int) -> P:
 
 
 async def _addresses_of(host: str, port: int) -> list[str]:
-    """Resolve a host, falling back to its cached addresses if the lookup is slow."""
+    """Return the addresses to try, in order."""
     try:
         ipaddress.ip_address(host)
     except ValueError:
@@ -74,6 +89,23 @@ async def _addresses_of(host: str, port: int) -> list[str]:
     else:
         return [host]
     names = _names.setdefault(asyncio.get_running_loop(), _DnsCache())
+    try:
+        found = await _resolve(names, host, port)
+    except socket.gaierror:
+        # A name that never resolved is a mistake, which must not be hidden: clients need it too.
+        if host not in names.addresses or (host, port) not in names.sources:
+            raise
+        found = []
+    source = names.sources.get((host, port))
+    if source is None or source in found:
+        return found
+    # The source may be that of a proxy, unless the peer used to connect from its name's address.
+    has_moved = names.earlier_sources.get((host, port)) in found
+    return [source, *found] if has_moved else [*found, source]
+
+
+async def _resolve(names: _DnsCache, host: str, port: int) -> list[str]:
+    """Resolve a host, falling back to its cached addresses if the lookup is slow."""
     lookup = names.lookups.get(host)
     if lookup is None or lookup.done():
         lookup = asyncio.create_task(_look_up(names, host, port), name=f"look up {host}")

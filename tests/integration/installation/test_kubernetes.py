@@ -84,5 +84,8 @@ def test_a_cluster_of_pods(pods: Pods) -> None:
     # The other nodes' configuration still names the old node.
     for name in POD[:2]:
         assert pods.stop(name) == 0
+        pods.containers[name].log.unlink()
         pods.start(name)
     until_well(pods, {1: "ss-govern-0", 3: "ss-govern-2", 5: "ss-govern-1"})
+    for name in POD[:2]:
+        assert "correct the address" not in pods.containers[name].log.read_text()

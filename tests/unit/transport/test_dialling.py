@@ -8,9 +8,11 @@ from collections.abc import Callable, Coroutine
 from typing import Any
 
 import pytest
+from support.ports import free_port
 
 from ssgovern.errors import UnavailableError
 from ssgovern.transport.channel import DialRefusedError, open_channel
+from ssgovern.transport.dialling import note_source
 
 SILENT = "10.0.0.1"
 TIMEOUT_S = 3.0
@@ -27,6 +29,8 @@ class Loop(asyncio.SelectorEventLoop):
         if self.names_hang:
             self.hanging += (self.create_future(),)
             await self.hanging[-1]
+        if not self.addresses:
+            raise socket.gaierror(socket.EAI_NONAME, "unknown name")
         return [(socket.AF_INET, socket.SOCK_STREAM, 6, "", (a, port)) for a in self.addresses]
 
     async def sock_connect(self, sock: Any, address: Any) -> None:
@@ -135,3 +139,42 @@ def test_an_ipv6_address_is_written_so_that_it_can_be_dialled() -> None:
             await open_channel("::1", port, lambda *_: None, deadline=loop.time() + TIMEOUT_S)
 
     asyncio.run(main())
+
+
+@pytest.mark.parametrize(
+    ("earlier_source", "answer", "reached"),
+    [
+        pytest.param("127.0.0.1", ("127.0.0.1",), "127.0.0.2", id="a stale answer"),
+        pytest.param("127.0.0.1", (), "127.0.0.2", id="a stale denial"),
+        pytest.param(None, (SILENT,), "127.0.0.2", id="no earlier link"),
+        pytest.param("127.0.0.3", ("127.0.0.1",), "127.0.0.1", id="behind a proxy"),
+    ],
+)
+def test_a_peer_is_reached_before_dns_has_its_new_address(
+    earlier_source: str | None, answer: tuple[str, ...], reached: str
+) -> None:
+    """Regression: a replaced pod withdrew for up to 30 s, and blamed its firewall."""
+
+    async def main() -> None:
+        loop = asyncio.get_running_loop()
+        assert isinstance(loop, Loop)
+        port, loop.addresses = free_port(), ("127.0.0.1",)
+        async with (
+            await loop.create_server(asyncio.Protocol, "127.0.0.1", port),
+            await loop.create_server(asyncio.Protocol, "127.0.0.2", port),
+        ):
+            await dial(port)
+            for source in (earlier_source, None, "::ffff:127.0.0.2"):
+                note_source("registry.prod", port, source)
+            loop.addresses = answer
+            assert await dial(port) == reached
+
+            loop.addresses = ()
+            note_source("registry.prod", port, None)
+            note_source("mistyped.prod", port, "127.0.0.2")
+            for name in ("registry.prod", "mistyped.prod"):
+                with pytest.raises(UnavailableError, match="unknown name"):
+                    await dial(port, name)
+
+    with asyncio.Runner(loop_factory=Loop) as runner:
+        runner.run(main())

@@ -22,6 +22,8 @@ COPY_PAUSE_MS: Final = 30_000
 COPY_PAUSE_MS_MAX: Final = 600_000
 HANDOVER_PAUSE_MS: Final = 10_000
 RESIGNED_PAUSE_MS: Final = 3_000
+NEW_ADDRESS_PAUSE_MS: Final = 30_000
+"""How long DNS may still give clients a node's old address. This is the default in Kubernetes."""
 ALONE_MS: Final = 1_500
 """How long a shard must stay below `min_in_sync` before its primary is replaced.
 
@@ -43,6 +45,7 @@ class MoveAttempts:
         "_copying_since",
         "_handover_since",
         "_handovers_paused",
+        "_leading_paused",
         "_resigned",
     )
 
@@ -54,6 +57,7 @@ class MoveAttempts:
         self._copies_failed: dict[NodeId, int] = {}
         """The number of consecutive failed copies to each node."""
         self._copies_paused: dict[NodeId, float] = {}
+        self._leading_paused: dict[NodeId, float] = {}
         self._resigned: dict[ShardId, NodeId] = {}
         """For each shard whose primary has resigned of its own accord, the node that resigned.
 
@@ -106,6 +110,14 @@ class MoveAttempts:
         """Whether a shard may be handed over now, that is, its hand-overs are not paused."""
         return shard not in self._handovers_paused
 
+    def note_new_address(self, node: NodeId, now_ms: float) -> None:
+        """Keep rebalancing from making a node a primary before clients can find it."""
+        self._leading_paused[node] = now_ms + NEW_ADDRESS_PAUSE_MS
+
+    def may_lead(self, node: NodeId) -> bool:
+        """Whether rebalancing may make a node a primary. A failover always may."""
+        return self.may_copy_to(node) and node not in self._leading_paused
+
     # --- time ------------------------------------------------------------------------------
 
     def end_pauses(self, now_ms: float) -> bool:
@@ -121,7 +133,10 @@ class MoveAttempts:
             del self._copies_paused[node]
         for shard in shards:
             del self._handovers_paused[shard]
-        return bool(nodes or shards)
+        moved = [node for node, until in self._leading_paused.items() if until <= now_ms]
+        for node in moved:
+            del self._leading_paused[node]
+        return bool(nodes or shards or moved)
 
     def prune(self, state: ClusterState) -> None:
         """Drop the state of removed nodes and of finished copies and hand-overs."""

@@ -343,7 +343,7 @@ def _balance_primaries(draft: Draft, attempts: MoveAttempts, rules: SafetyRules)
     room = rules.room(state)
     if room <= 0:
         return
-    primaries = PrimaryBalance(state, attempts.may_hand_over, attempts.may_copy_to)
+    primaries = PrimaryBalance(state, attempts.may_hand_over, attempts.may_lead)
     begun: list[Move] = []
     while len(begun) < room and (move := primaries.next_move()) is not None:
         primaries.apply(move)

@@ -11,6 +11,7 @@ from ssgovern.core.controller.attempts import (
     COPY_PAUSE_MS,
     COPY_PAUSE_MS_MAX,
     COPY_TIMEOUT_MS,
+    NEW_ADDRESS_PAUSE_MS,
     RESIGNED_PAUSE_MS,
 )
 from ssgovern.core.controller.controller import Controller
@@ -251,6 +252,21 @@ def test_a_node_that_resigned_leads_nothing_for_a_while(make_cluster: MakeCluste
     cluster.wait(COPY_PAUSE_MS)
     cluster.settle()
     assert cluster.loads()[1][ill] == 3
+
+
+def test_a_node_with_a_new_address_leads_only_after_a_pause(make_cluster: MakeCluster) -> None:
+    """Its copies are in sync at once, but clients cannot find it until their DNS caches expire."""
+    cluster, moved = make_cluster(3), NodeId(2)
+    share = cluster.loads()[1][moved]
+    cluster.kill([moved])
+    cluster.settle()
+    cluster.controller.soft.attempts.note_new_address(moved, cluster.now_ms)
+    cluster.join(moved, boot=b"2")
+    cluster.settle()
+    assert all(moved in row.in_sync and row.primary != moved for row in cluster.state.rows)
+    cluster.wait(NEW_ADDRESS_PAUSE_MS)
+    cluster.settle()
+    assert cluster.loads()[1][moved] == share > 0
 
 
 def test_repeated_resignations_are_throttled(make_cluster: MakeCluster) -> None:

@@ -20,6 +20,7 @@ from ssgovern.server.node.membership.identity import (
     change,
     known_candidates,
     load_or_create,
+    without_replaced,
 )
 from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
 from ssgovern.sim.world.runtime import SimRuntime
@@ -149,3 +150,15 @@ def test_an_invalid_identity_file_is_rejected(content: bytes, error: type[Except
         assert disk.read(FILE) == content
 
     run_world(0, life)
+
+
+def test_a_replaced_candidate_is_not_dialled() -> None:
+    """Regression: after a lost volume, every start logged "correct the address of node 1"."""
+    one, two, three, four = map(NodeId, range(1, 5))
+    named = {one: "a:1", two: "b:1", three: "c:1"}
+    founder = Identity(b"", two, b"directory")
+    assert without_replaced(named, founder, "b:1") == named
+    member = founder._replace(cluster_id=b"id", clustered=True)
+    replaced = member._replace(peers=((four, "a:1"),), directories=((three, b""), (four, b"")))
+    assert without_replaced(named, replaced, "b:1") == {three: "c:1"}
+    assert one not in without_replaced(named, member._replace(node_id=four), "a:1")

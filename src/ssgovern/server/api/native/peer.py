@@ -10,11 +10,14 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.errors import (
     HelloRequiredError,
+    InvalidArgumentError,
     OverloadedError,
     PeerRefusedError,
     RemoteProtocolError,
@@ -26,6 +29,7 @@ from ssgovern.runtime import Runtime
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport import handshake
 from ssgovern.transport.connection import FrameConnection
+from ssgovern.transport.dialling import note_source
 from ssgovern.transport.handshake import Challenge, PeerHello, PeerIdentity, Proven
 from ssgovern.transport.refusals import Refusals
 from ssgovern.wire.codec import decode, encode, error_to_wire
@@ -262,8 +266,11 @@ class PeerAcceptor:
         handler: PeerHandler,
         *,
         connections_max: int = limits.PEER_CONNECTIONS_MAX,
+        on_new_address: Callable[[NodeId], None] = lambda _: None,
     ) -> None:
         self.me = me
+        self._on_new_address = on_new_address
+        self._last_sources: dict[NodeId, str] = {}
         self._runtime = runtime
         self.handler = handler
         self._connections_max = connections_max
@@ -353,6 +360,10 @@ class PeerAcceptor:
             self.refusals.clear(hello.node_id)
             before = self._links.get(hello.node_id)
             self._links[hello.node_id] = connection
+            _note_source(connection, connection.address)
+            if self._last_sources.get(hello.node_id, connection.address) != connection.address:
+                self._on_new_address(hello.node_id)
+            self._last_sources[hello.node_id] = connection.address
             if before is not None:
                 # The peer has abandoned the old link; messages still on it would arrive out of
                 # order.
@@ -370,6 +381,7 @@ class PeerAcceptor:
         self._connections.pop(connection, None)
         if self._links.get(connection.hello.node_id) is connection:
             del self._links[connection.hello.node_id]
+            _note_source(connection, None)
             self.handler.on_peer_lost(connection.hello.node_id)
 
     def on_request(
@@ -421,3 +433,9 @@ class PeerAcceptor:
             if fault:
                 log.warning("closing %s: %s", connection, fault)
                 connection.abort()
+
+
+def _note_source(connection: PeerConnection, source: str | None) -> None:
+    # A peer without a valid address is never dialled, so there is nothing to note.
+    with suppress(InvalidArgumentError):
+        note_source(*handshake.split_address(connection.advertised_address), source)

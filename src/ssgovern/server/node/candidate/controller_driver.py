@@ -223,6 +223,11 @@ class ControllerDriver:
         if self._controller is None and self._log.is_leader and self._metadata.state.cluster_id:
             self._activate()
 
+    def note_new_address(self, node: NodeId) -> None:
+        """Note that a node has connected from another address than before."""
+        if self._controller is not None:
+            self._controller.soft.attempts.note_new_address(node, self._now_ms())
+
     def _activate(self) -> None:
         self._term = self._log.term
         self._last_run_ms = self._now_ms()

@@ -148,7 +148,9 @@ class ClusterMembership:
         )
         self._moved = MovedPeers(self._me, self.links, [str(seed) for seed in config.seeds])
         self._seeks_moved = False
-        self.acceptor = PeerAcceptor(self._me, self._runtime, self)
+        self.acceptor = PeerAcceptor(
+            self._me, self._runtime, self, on_new_address=self._on_new_address
+        )
         self.refused_registrations = Refusals(self._runtime.wall_ms)
         self.member = self._member_driver()
         self._handicaps = Handicaps(
@@ -369,7 +371,8 @@ class ClusterMembership:
         mine, named = self.identity, dict(self._me.candidates)
         nodes, retired = self.metadata.state.sorted_nodes(), self.metadata.state.retired
         known = {n.id: n.address for n in nodes}
-        addresses = {**self._callers, **named, **dict(mine.peers), **known}
+        current = identities.without_replaced(named, mine, self._me.address)
+        addresses = {**self._callers, **current, **dict(mine.peers), **known}
         recorded = {n: at for n, at in addresses.items() if n not in retired}
         self.links.set_peers(self._moved.corrected(recorded))
         if self.candidate is not None and not self._seeks_moved and self._moved.has_leads:
@@ -417,6 +420,10 @@ class ClusterMembership:
     def _on_refused(self, node: NodeId) -> None:
         if self.candidate is not None:
             self.candidate.refused(node)
+
+    def _on_new_address(self, node: NodeId) -> None:
+        if self.candidate is not None:
+            self.candidate.controller.note_new_address(node)
 
     def _on_role(self) -> None:
         self.member.wake()

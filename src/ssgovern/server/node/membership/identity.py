@@ -134,6 +134,15 @@ def known_candidates(
     }
 
 
+def without_replaced(
+    named: Mapping[NodeId, str], identity: Identity, own_address: str
+) -> dict[NodeId, str]:
+    """Return the configured candidates, except former ones whose address another node now has."""
+    taken = {own_address, *dict(identity.peers).values()} if identity.is_member else set()
+    present = dict(identity.directories)
+    return {node: at for node, at in named.items() if node in present or at not in taken}
+
+
 def read(disk: Disk) -> Identity:
     """Read the identity from `disk`.
 
