@@ -542,6 +542,9 @@ class Site:
     def fitness(self) -> Fitness:
         return Fitness(float)
 
+    def has_caught_up(self) -> bool:
+        return True
+
     def not_ready(self) -> str:
         return self.why_not
 

@@ -216,6 +216,9 @@ class NodeBackend:
     def not_ready(self) -> str:
         return self._node.not_ready()
 
+    def has_caught_up(self) -> bool:
+        return self._node.membership.has_caught_up()
+
     def status(self, lately_ms: int = 0) -> native_pb2.StatusResponse:
         return self._serving().status(native_pb2.StatusRequest(lately_ms=lately_ms))
 

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 from ssgovern import limits
 from ssgovern.core.controller.access import AccessState
 from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.rows import NOBODY
 from ssgovern.errors import (
     InvalidArgumentError,
     NotControllerError,
@@ -120,6 +121,7 @@ class ClusterMembership:
         # because the same log must never be opened twice.
         self._voting = False
         self._voted_out = False
+        self._caught_up_session: int | None = None
         self.has_left = False
         """Whether the node stops because the cluster has removed it for good."""
         self._callers: dict[NodeId, str] = {}
@@ -531,6 +533,15 @@ class ClusterMembership:
         if not self.member.session:
             return f"no session in the cluster: {self.member.refusal or 'registering'}"
         return "" if self.member.controller_heard else "cut off from the controller"
+
+    def has_caught_up(self) -> bool:
+        state, me, session = self.metadata.state, self.identity.node_id, self.member.session
+        is_current = me in state.nodes and state.nodes[me].session == session
+        # A shard without a primary may wait for another node, and a move is no catching up.
+        held = (row for row in state.rows if row.primary != NOBODY and row.incoming != me)
+        if is_current and all(me in row.in_sync for row in held if me in row.holders):
+            self._caught_up_session = session
+        return self._caught_up_session == session
 
     async def ask_controller(self, type_: int, body: bytes, deadline: float) -> bytes:
         return await self.member.ask_controller(type_, body, deadline)

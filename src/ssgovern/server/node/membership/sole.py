@@ -110,6 +110,9 @@ class SoleMembership:
     def not_ready(self) -> str:
         return ""
 
+    def has_caught_up(self) -> bool:
+        return True
+
     async def ask_controller(self, type_: int, body: bytes, deadline: float) -> bytes:
         raise AssertionError("a primary without replicas never asks to change its row")
 

@@ -353,8 +353,12 @@ class HttpApp:
         """Report liveness unconditionally, even during a long recovery."""
         return _health("")
 
-    async def _ready(self, _headers: Headers) -> tuple[int, Headers, bytes]:
-        return _health(self._backend.not_ready())
+    async def _ready(self, headers: Headers) -> tuple[int, Headers, bytes]:
+        why = self._backend.not_ready()
+        # A header instead of a path, so that the same probe works with earlier releases.
+        if not why and "ssg-in-sync" in headers and not self._backend.has_caught_up():
+            why = "its copies are not in sync yet"
+        return _health(why)
 
     async def _metrics(self, headers: Headers) -> tuple[int, Headers, bytes]:
         body, media_type = self._backend.metrics(headers.get("accept", ""))
