@@ -1,5 +1,5 @@
 # One node in place of nacos/nacos-server; see docs/en/operate/containers.md.
-#   docker compose -f deploy/compose/nacos.yaml up -d
+#   docker compose -f deploy/compose/nacos.yaml up -d --wait
 #   docker compose -f deploy/compose/nacos.yaml exec nacos cat admin.password
 name: ss-govern-nacos
 services:
@@ -17,6 +17,8 @@ services:
       SS_GOVERN_NACOS_ANONYMOUS_ROLES: registrar,config-reader
       # SS_GOVERN_ACCESS_APP_USER: nacos
       # SS_GOVERN_ACCESS_APP_PASSWORD: ${NACOS_PASSWORD:?}
+      # Remove this line if you publish a port on another address than 127.0.0.1.
+      SS_GOVERN_LISTEN_PUBLISHED_LOCALLY: "true"
       SS_GOVERN_BACKUP_DIR: /var/lib/ss-govern-backups
       # For `docker compose exec nacos ss-govern ...`.
       SS_GOVERN_TOKEN_FILE: /var/lib/ss-govern/admin.token

@@ -1,6 +1,6 @@
 # Sets the test cluster up for the running clients of a Nacos. Add it before the first start:
 #   docker compose -f deploy/compose/three-nodes.yaml -f deploy/compose/three-nodes-nacos.yaml \
-#     -f deploy/compose/three-nodes-leave-nacos.yaml up -d
+#     -f deploy/compose/three-nodes-leave-nacos.yaml up -d --wait
 # If your Nacos checks no logins, set LEAVE_NACOS=without-logins; `logs setup` says what that allows.
 services:
   setup:

@@ -1,5 +1,5 @@
 # A three-node test cluster on this machine, set up by `cluster init` as on machines:
-#   docker compose -f deploy/compose/three-nodes.yaml up -d
+#   docker compose -f deploy/compose/three-nodes.yaml up -d --wait
 #   docker compose -f deploy/compose/three-nodes.yaml exec node-1 ss-govern cluster status
 #
 # Clients connect to each node at its advertised address. All nodes therefore share one container's

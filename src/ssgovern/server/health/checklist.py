@@ -177,6 +177,8 @@ def _security(facts: NodeFacts) -> Iterator[Finding]:
         remedy = "remove it: with an empty data_dir, the node would start without access control."
         yield Finding("access-off", "warning", "listen.insecure is set", remedy)
     if not settings["tls.cert"]:
+        if settings.get("listen.published_locally") == "true":
+            level = "advice"
         remedy = (
             "tokens and secrets cross the network unencrypted. Set tls.cert, tls.key and tls.ca."
         )

@@ -158,6 +158,10 @@ class ListenConfig(PortSection):
         bool,
         Field(description="allow unauthenticated full access while no admin is set up"),
     ] = False
+    published_locally: Annotated[
+        bool,
+        Field(description="tell `doctor` that the container publishes its ports on 127.0.0.1"),
+    ] = False
     advertise: Annotated[
         str,
         AfterValidator(values.advertise),
