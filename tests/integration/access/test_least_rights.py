@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import base64
 import json
 from collections.abc import Iterator
 
@@ -47,6 +48,20 @@ def test_a_second_run_harms_neither_tokens_nor_an_admins_role(site: GuardedPorts
             registry.get("own")
     own = run_forked("access", "grant", "bank", "--token", first, env=site.env)
     assert "lacks the right 'admin'" in own.stderr
+
+
+def test_a_secret_for_kubernetes_holds_a_working_token(site: GuardedPorts) -> None:
+    """Only the Secret goes to standard output, and a wrong option creates nothing."""
+    before = stored(site)
+    for wrong in (["--kubernetes=My_Pod"], ["--kubernetes="], ["--kubernetes=a", "--no-token"]):
+        refused = run_forked("access", "grant", "pod", *wrong, env=site.env)
+        assert (bool(refused.returncode), "--kubernetes" in refused.stderr) == (True, True)
+    assert stored(site) == before
+    done = run_forked("access", "grant", "pod", "--calls=a", "--kubernetes=pod", env=site.env)
+    (token,) = (base64.b64decode(e).decode() for e in json.loads(done.stdout)["data"].values())
+    assert (token in done.stderr, "SS_GOVERN_TLS" in done.stderr) == (False, False)
+    with ssgovern.blocking.connect(site.node.address, token=token, timeout=60) as registry:
+        assert not registry.get("a")
 
 
 def test_a_saga_runs_with_the_granted_rights(site: GuardedPorts) -> None:

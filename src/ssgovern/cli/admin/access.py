@@ -13,6 +13,7 @@ from datetime import UTC, datetime
 import click
 
 from ssgovern.cli.admin.access_init import init, read_password
+from ssgovern.cli.admin.pod_secret import PodSecret
 from ssgovern.cli.components import CommandComponents
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
@@ -109,6 +110,12 @@ async def whoami(target: Target) -> int:
 @click.option("--replace", is_flag=True, help="Replace the role if it has other grants.")
 @click.option("--no-token", is_flag=True, help="Only set the role.")
 @click.option("--dry-run", is_flag=True, help="Only print the grants.")
+@click.option(
+    "--kubernetes",
+    metavar="SECRET",
+    help="Print a Secret of this name with the token and the CA, for `kubectl apply -f -`."
+    " The lines for the Deployment go to standard error.",
+)
 @client_command
 async def grant_service(
     target: Target,
@@ -120,6 +127,7 @@ async def grant_service(
     replace: bool,
     no_token: bool,
     dry_run: bool,
+    kubernetes: str | None,
     **lists: Sequence[str],
 ) -> int:
     """Give a service a role with its least rights, and a token.
@@ -127,6 +135,8 @@ async def grant_service(
     Prints the grants to standard error, and the token to standard output. Earlier tokens stay
     valid. Separate several names with commas; they may contain `*`.
     """
+    if kubernetes is not None and no_token:
+        raise click.UsageError("--kubernetes puts a token into the Secret, so omit --no-token")
     key, expires_at_ms = (
         ServiceKey(target.namespace, target.group_name, service),
         _expiry_ms(expires),
@@ -136,6 +146,7 @@ async def grant_service(
     async with connected(target) as registry:
         administration = AccessAdministration(registry)
         stored = change_from_wire((await administration.show()).state).roles
+        secret = None if kubernetes is None else PodSecret.of(kubernetes, target)
         before = next((each for each in stored if each.name == role.name), None)
         click.echo("\n".join(grant_lines(role, before)), err=True)
         await check_granted(registry, (each.namespace for each in role.grants))
@@ -153,7 +164,11 @@ async def grant_service(
                 roles=[role.name], note=service[:NOTE_CHARS_MAX], expires_at_ms=expires_at_ms
             )
             token = made.token
-    if target.json:
+    if secret:
+        click.echo("\n".join(secret.pod_lines()), err=True)
+    if secret and token:
+        print_json(secret.manifest(token))
+    elif target.json:
         print_json({"role": role.name, "grants": list(map(asdict, role.grants)), "token": token})
     elif token:
         click.echo(token)
