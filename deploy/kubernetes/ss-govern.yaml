@@ -141,11 +141,16 @@ spec:
           whenUnsatisfiable: ScheduleAnyway
           labelSelector:
             matchLabels: {app.kubernetes.io/name: ss-govern-collector}
-        - maxSkew: 1
-          topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: ScheduleAnyway
-          labelSelector:
-            matchLabels: {app.kubernetes.io/name: ss-govern-collector}
+          # The pods that a Deployment is about to remove do not count.
+          matchLabelKeys: [pod-template-hash]
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: topology.kubernetes.io/zone
+                labelSelector:
+                  matchLabels: {app.kubernetes.io/name: ss-govern-collector}
       containers:
         - name: collector
           args:
@@ -207,6 +212,8 @@ kind: StatefulSet
 metadata:
   name: ss-govern
   labels: {app.kubernetes.io/name: ss-govern}
+  # Shows the next `helm upgrade` whether it would restart the pods.
+  annotations: {checksum/pod: "79d6f3edcbaab63418518d08aa6ef2e304337b31fd3c7b8eac7fee0b505947df"}
 spec:
   serviceName: ss-govern-nodes
   # No `replicas`: `kubectl apply` would reset the count, and delete pods that are still members.
@@ -295,7 +302,12 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /healthz/ready, port: http, scheme: HTTP}
+            httpGet:
+              path: /healthz/ready
+              port: http
+              scheme: HTTP
+              # The disruption budget lets the next node stop as soon as this one is ready.
+              httpHeaders: [{name: ssg-in-sync, value: "true"}]
             # Before Kubernetes 1.34, `minReadySeconds` does not delay parallel pods. This does.
             initialDelaySeconds: 35
             periodSeconds: 5

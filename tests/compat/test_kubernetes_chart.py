@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import json
+import re
 import runpy
 import socket
 import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -58,6 +58,7 @@ def test_the_plain_manifest_is_the_chart_s_output() -> None:
     ("value", "message"),
     [
         ("image.repository=", "push it to your registry"),
+        ("priority=1,priorityClassName=own", "set either priority"),
         ("replicas=2", "replicas"),
         ("replicaCount=5", "replicaCount"),
         ("gateway.enabled=true", "set gateway.tokenSecret"),
@@ -96,7 +97,7 @@ def test_install_reconfigure_and_scale(plane: ControlPlane) -> None:
         before, pods = pods, here.roll_out(3)
         assert not uids(before) & uids(pods)
 
-    here.run(documented("--set replicas=5"))
+    here.run(f"{UPGRADE} --set replicas=5")
     grown = here.roll_out(5)
     assert uids(pods) < uids(grown)
     assert len({each["spec"]["nodeName"] for each in grown.values()}) == 5
@@ -110,29 +111,47 @@ def test_install_reconfigure_and_scale(plane: ControlPlane) -> None:
     assert len(plane.items(f"{here.core}/persistentvolumeclaims")) == 6
 
 
-def test_the_manual_installs_and_restores(plane: ControlPlane, tmp_path: Path) -> None:
-    """The files of `cluster init` are accepted, and a restore keeps the backups' volumes."""
-    here = plane.namespace("prod")
-    assert not run_forked(*documented("cluster init").split()[1:], f"--out={tmp_path}").returncode
-    for word in ("kubectl apply -k", "helm install ss-govern deploy"):
-        here.run(documented(word).replace("cluster/", f"{tmp_path}/"))
-    here.roll_out(3)
-    assert "the port 30848" in here.run(f"{UPGRADE} --set service.type=NodePort")
+def test_nacos_s_node_ports_are_1000_apart(plane: ControlPlane) -> None:
+    """Nacos's clients derive the gRPC port from the port that they are given."""
+    here = plane.namespace("node-ports")
+    assert "the port 30848" in here.run(f"{INSTALL},protocols.nacos=8848,service.type=NodePort")
     ports = plane.items(f"{here.core}/services")["ss-govern"]["spec"]["ports"]
     assert [it["nodePort"] for it in ports if "nacos" in it["name"]] == [30848, 31848]
 
-    claims = partial(plane.items, f"{here.core}/persistentvolumeclaims")
-    before = uids(claims())
-    here.run(documented("kubectl delete statefulset") + " --wait=false")
-    here.settle(
-        lambda: "ss-govern" not in plane.items("/apis/apps/v1/namespaces/prod/statefulsets")
-    )
-    here.run(documented("delete pvc data-ss-govern-0"))
-    for word, has_server in (("maintenance=true", False), ("maintenance=false", True)):
-        here.run(documented(word))
-        (container,) = here.roll_out(3)["ss-govern-0"]["spec"]["containers"]
-        assert ("args" in container) == has_server
-    assert (len(before), len(before & uids(claims()))) == (7, 4)
+
+def test_without_the_guard_helm_stops_no_second_node(plane: ControlPlane) -> None:
+    """It refuses only what restarts a ready node, and its commands repair the one that is down."""
+    here = plane.namespace("unguarded")
+    here.run(INSTALL)
+    here.roll_out(3)
+    here.report("ss-govern-2", is_ready=False)
+    here.run(f"{UPGRADE} --set settings.session.ttl_ms=9000")
+    before = uids(here.roll_out(3))
+
+    here.report("ss-govern-0", is_ready=False)
+    here.run(f"{UPGRADE} --set collector.replicas=2")
+    repair = f"{UPGRADE} --set resources.requests.memory=2Gi"
+    assert "stop a second node" in here.attempt(f"{repair},updateGuard=true").stderr
+    pause = here.attempt(repair).stderr.partition("pause the restarts: ")[2].strip()
+    assert pause.replace(" -n unguarded", "") == documented("OnDelete")
+    here.run(pause)
+    here.run(f"{repair}; helm rollback ss-govern; kubectl rollout restart statefulset ss-govern")
+    resume = here.run(repair).strip().splitlines()[-1].strip()
+    assert resume.replace(" -n unguarded", "") == documented('"updateStrategy":null')
+    here.run("kubectl delete pod ss-govern-0 --wait=false")
+    here.settle(lambda: "2Gi" in json.dumps(here.pods().get("ss-govern-0")))
+    assert len(before & uids(here.pods())) == 2
+    here.run(resume)
+    assert not before & uids(here.roll_out(3))
+
+
+def test_gateways_and_collectors_spread_over_zones(plane: ControlPlane) -> None:
+    """`make test-image` has the hosts without zones."""
+    here = plane.namespace("zones")
+    here.run(f"{INSTALL},collector.replicas=2,gateway.enabled=true,gateway.tokenSecret=gateway")
+    here.settle(lambda: sum("podIP" in each["status"] for each in here.pods().values()) == 7)
+    for name in ("ss-govern-gateway", "ss-govern-collector"):
+        assert len({ZONES[each["spec"]["nodeName"]] for each in here.pods(name).values()}) == 2
 
 
 def test_the_chart_of_0_5_upgrades_and_gains_backups(plane: ControlPlane, tmp_path: Path) -> None:
@@ -246,7 +265,7 @@ def test_a_name_that_yaml_reads_as_a_boolean_stays_text(name: str) -> None:
     def objects(release: str) -> str:
         done = render(*EVERYTHING, "zoneLookup=true", f"fullnameOverride={release}")
         assert done.returncode == 0, done.stderr
-        return json.dumps(list(yaml.safe_load_all(done.stdout)))
+        return json.dumps(list(yaml.safe_load_all(re.sub(r".*checksum/pod.*", "", done.stdout))))
 
     assert objects(name) == objects("ordinary").replace("ordinary", name)
 

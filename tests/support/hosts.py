@@ -116,16 +116,8 @@ class Hosts:
     @contextmanager
     def on(self, number: int) -> Iterator[None]:
         """Move this thread into a machine's network namespace."""
-        libc = ctypes.CDLL(None, use_errno=True)
-        with (
-            Path("/proc/thread-self/ns/net").open("rb") as home,
-            Path(f"/var/run/netns/{self._name(number)}").open("rb") as there,
-        ):
-            _enter(libc, there.fileno())
-            try:
-                yield
-            finally:
-                _enter(libc, home.fileno())
+        with in_network(Path(f"/var/run/netns/{self._name(number)}")):
+            yield
 
     async def play(
         self, number: int, program: Callable[[], Coroutine[object, object, None]]
@@ -137,6 +129,18 @@ class Hosts:
                 asyncio.run(program())
 
         await asyncio.to_thread(run)
+
+
+@contextmanager
+def in_network(namespace: Path) -> Iterator[None]:
+    """Move this thread into a network namespace."""
+    libc = ctypes.CDLL(None, use_errno=True)
+    with Path("/proc/thread-self/ns/net").open("rb") as home, namespace.open("rb") as there:
+        _enter(libc, there.fileno())
+        try:
+            yield
+        finally:
+            _enter(libc, home.fileno())
 
 
 def _enter(libc: ctypes.CDLL, namespace: int) -> None:

@@ -17,7 +17,7 @@ from typing import Any
 import httpx
 import yaml
 
-from support.containers import CHECKOUT, ROOT, USER, Container, Image, has_users
+from support.containers import ROOT, USER, Container, has_users
 from support.hosts import Hosts
 
 MANIFEST = ROOT / "deploy/kubernetes/ss-govern.yaml"
@@ -31,7 +31,7 @@ def documented(word: str) -> str:
         for page in ("en/operate/kubernetes.md", "zh/operate/kubernetes.md")
         for block in (ROOT / "docs" / page).read_text("utf-8").split("```")[1::2]
         for line in block.replace("\\\n", "").splitlines()
-        if word in line
+        if word in line + "\n"
     }
     (line,) = found
     return line
@@ -58,9 +58,8 @@ class Pods:
         found: dict[tuple[str, str], Any],
         names: Sequence[str],
         secrets: dict[str, dict[str, bytes]],
-        image: Image = CHECKOUT,
     ) -> None:
-        self._root, self._image = root, image
+        self._root = root
         self.hosts, self.manifests, self.secrets = hosts, found, secrets
         self.numbers = {name: number for number, name in enumerate(names, 1)}
         self.containers: dict[str, Container] = {}
@@ -123,7 +122,7 @@ class Pods:
 
     def _start(self, name: str, pod: Any, spec: Any) -> None:
         number = self.numbers[name]
-        container = Container(self._image, self._root / name, self.hosts.launcher(number))
+        container = Container(self._root / name, self.hosts.launcher(number))
         self.containers[name] = container
         sources = {each["name"]: each for each in pod["volumes"] if "emptyDir" not in each}
         for mount in spec["volumeMounts"]:
@@ -165,8 +164,9 @@ class Pods:
                 socket.create_connection((host, port), timeout=5).close()
                 return True
             address = f"{probe['scheme'].lower()}://{host}:{port}{probe['path']}"
+            headers = {each["name"]: each["value"] for each in probe.get("httpHeaders", ())}
             try:
-                return httpx.get(address, verify=False, trust_env=False).is_success
+                return httpx.get(address, headers=headers, verify=False, trust_env=False).is_success
             except httpx.TransportError as error:
                 raise ConnectionError(error) from error
 

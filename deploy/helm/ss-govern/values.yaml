@@ -24,6 +24,14 @@ replicas: 3
 # required: one node on each host. preferred: nodes share a host if they must.
 spread: required
 
+# true makes every update of the nodes wait while one of them is down, whichever tool started it.
+# It needs Kubernetes 1.30, and creates an admission policy, which stays until you delete it.
+updateGuard: false
+
+# Above 0, the nodes' pods get a PriorityClass with this value. On full hosts, they then displace
+# pods of a lower priority, such as gateways and applications. Or else set priorityClassName.
+priority: 0
+
 # Before Kubernetes 1.35 a pod is not told its zone. true lets the nodes read it from their hosts,
 # with a ClusterRole.
 zoneLookup: false

@@ -23,7 +23,9 @@ from support.pods import documented, manifests
 
 import ssgovern
 from ssgovern.capabilities.telemetry.child import is_wanted
+from ssgovern.cli.admin.pod_secret import PodSecret
 from ssgovern.cli.app import LazyGroup, app
+from ssgovern.cli.options import Target
 from ssgovern.runtime.container import cores_max, describe_probe, memory_bytes_max
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.load import load_config
@@ -315,5 +317,16 @@ def test_the_steps_for_kubernetes_create_the_namespace(
 ) -> None:
     """The command and the manual both do so, because `kubectl apply` fails without it."""
     with pytest.raises(SystemExit):
-        app.main([*documented("cluster init").split()[1:], f"--out={tmp_path}"])
+        app.main([*documented("--ports nacos\n").split()[1:], f"--out={tmp_path}"])
     assert documented("kubectl create namespace") in capsys.readouterr().out
+
+
+def test_an_applications_secret_gets_no_key_from_the_file_of_the_ca(tmp_path: Path) -> None:
+    """Some PEM files hold a certificate together with its key."""
+    key, ca = (
+        f"-----BEGIN {e}-----\nAA==\n-----END {e}-----\n" for e in ("PRIVATE KEY", "CERTIFICATE")
+    )
+    (tmp_path / "ca.pem").write_text(ca + key + ca)
+    tls = ssgovern.Tls(str(tmp_path / "ca.pem"))
+    target = Target("a:7420", "default", None, 1, json=False, debug=False, tls=tls)
+    assert PodSecret.of("cart", target).files == {"ca.crt": (ca + ca).encode()}

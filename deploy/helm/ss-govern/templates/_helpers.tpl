@@ -42,16 +42,35 @@ imagePullSecrets:
 {{- end }}
 {{- end }}
 
-{{/* Spreads pods where the scheduler can. Takes their name. */}}
+{{/* The name holds the value, because Kubernetes cannot change the value of a class. */}}
+{{- define "ss-govern.priorityClass" -}}
+{{ include "ss-govern.name" . }}.{{ .Release.Namespace }}.{{ int .Values.priority }}
+{{- end }}
+
+{{/*
+Spreads gateways or collectors where the scheduler can. Takes their name. Zones are no second
+constraint, because the scheduler would then ignore both constraints on hosts without a zone.
+*/}}
 {{- define "ss-govern.spread" -}}
 topologySpreadConstraints:
-  {{- range list "kubernetes.io/hostname" "topology.kubernetes.io/zone" }}
   - maxSkew: 1
-    topologyKey: {{ . }}
+    topologyKey: kubernetes.io/hostname
     whenUnsatisfiable: ScheduleAnyway
     labelSelector:
-      matchLabels: {app.kubernetes.io/name: {{ toYaml $ }}}
-  {{- end }}
+      matchLabels: {app.kubernetes.io/name: {{ last . }}}
+    # The pods that a Deployment is about to remove do not count.
+    matchLabelKeys: [pod-template-hash]
+affinity:
+  podAntiAffinity:
+    preferredDuringSchedulingIgnoredDuringExecution:
+      - weight: 100
+        podAffinityTerm:
+          topologyKey: topology.kubernetes.io/zone
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: {{ last . }}}
+          {{- if semverCompare ">=1.31.0-0" (first .).Capabilities.KubeVersion.Version }}
+          matchLabelKeys: [pod-template-hash]
+          {{- end }}
 {{- end }}
 
 {{/*

@@ -19,6 +19,12 @@
 {{- fail (printf "remove service.nodePorts.%s: name native, http or a protocol that is on. Nacos's gRPC port follows by itself" $port) }}
 {{- end }}
 {{- end }}
+{{- if and .Values.priority .Values.priorityClassName }}
+{{- fail "set either priority, which creates a class, or priorityClassName, which names your own" }}
+{{- end }}
+{{- if and .Values.updateGuard (semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version) }}
+{{- fail "updateGuard needs Kubernetes 1.30: set it to false" }}
+{{- end }}
 
 {{- /* An upgrade that forgets its values must not cut the nodes off from each other. */}}
 {{- $present := lookup "apps/v1" "StatefulSet" .Release.Namespace $name }}
@@ -38,17 +44,36 @@
 {{- end }}
 {{- end }}
 
-{{- /* A node that has left exits, and its pod is never ready again. */}}
-{{- if .Values.replicas }}
 {{- $running := dig "spec" "replicas" 0 $present | int }}
 {{- $members := list }}
-{{- range untilStep (int .Values.replicas) $running 1 }}
-{{- $pod := printf "%s-%d" $name . }}
-{{- range lookup "v1" "Pod" $.Release.Namespace $pod | dig "status" "conditions" list }}
-{{- if and (eq .type "Ready") (eq .status "True") }}{{ $members = append $members $pod }}{{ end }}
+{{- $down := list }}
+{{- $atRisk := "" }}
+{{- range $number := until $running }}
+{{- $pod := printf "%s-%d" $name $number }}
+{{- $found := lookup "v1" "Pod" $.Release.Namespace $pod }}
+{{- $isReady := false }}
+{{- range dig "status" "conditions" list $found }}
+{{- if and (eq .type "Ready") (eq .status "True") }}{{ $isReady = true }}{{ end }}
+{{- end }}
+{{- if ge $number (int ($.Values.replicas | default $running)) }}
+{{- if $isReady }}{{ $members = append $members $pod }}{{ end }}
+{{- else if or (not $isReady) (dig "metadata" "deletionTimestamp" "" $found) }}
+{{- $down = append $down $pod }}
+{{- else if $down }}
+{{- $atRisk = $pod }}
 {{- end }}
 {{- end }}
+
+{{- /* A node that has left exits, and its pod is never ready again. */}}
 {{- if $members }}
 {{- fail (printf "replicas=%d would delete nodes that hold data. Set replicas=%d, or first run: kubectl -n %s exec %s-0 -- ss-govern cluster leave %s --wait" (int .Values.replicas) $running .Release.Namespace $name (join " " $members)) }}
+{{- end }}
+
+{{- /* Kubernetes replaces the pods from the last one down, and does not look at the lower ones. */}}
+{{- if and $atRisk (ne $present.spec.updateStrategy.type "OnDelete") }}
+{{- $isSame := include "ss-govern.nodePod" . | sha256sum | eq (dig "metadata" "annotations" "checksum/pod" "" $present) }}
+{{- $isGuarded := and .Values.updateGuard (lookup "admissionregistration.k8s.io/v1" "ValidatingAdmissionPolicyBinding" "" (printf "%s.%s" $name .Release.Namespace)) }}
+{{- if not (or $isSame $isGuarded) }}
+{{- fail (printf `this upgrade would restart %s while %s is not ready, and so stop a second node. Repeat it when all nodes are ready. If it is the repair, first pause the restarts: kubectl -n %s patch statefulset %s -p '{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}'` $atRisk (first $down) .Release.Namespace $name) }}
 {{- end }}
 {{- end }}

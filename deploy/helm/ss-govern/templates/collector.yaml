@@ -33,7 +33,7 @@ spec:
     spec:
       automountServiceAccountToken: false
       {{- include "ss-govern.pod" (list . $own) | nindent 6 }}
-      {{- include "ss-govern.spread" $name | nindent 6 }}
+      {{- include "ss-govern.spread" (list . $name) | nindent 6 }}
       containers:
         - name: collector
           args:

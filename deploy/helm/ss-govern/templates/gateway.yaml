@@ -50,7 +50,7 @@ spec:
       {{- /* The gateway listens on the ports that clients use, because its redirects name them. */}}
       {{- $lowPorts := dict "sysctls" (list (dict "name" "net.ipv4.ip_unprivileged_port_start" "value" "80")) }}
       {{- include "ss-govern.pod" (list . (merge $lowPorts $own)) | nindent 6 }}
-      {{- include "ss-govern.spread" $name | nindent 6 }}
+      {{- include "ss-govern.spread" (list . $name) | nindent 6 }}
       containers:
         - name: gateway
           args:

@@ -16,15 +16,25 @@ metadata:
   labels: {app.kubernetes.io/name: {{ $name }}}
 spec:
   replicas: 1
-  # Two with different options would undo each other's changes.
-  strategy: {type: Recreate}
+  # Two with different options would undo each other's changes, so the old pod stops first.
+  # `Recreate` would wait for ever for a pod on a dead host.
+  strategy:
+    type: RollingUpdate
+    rollingUpdate: {maxSurge: 0, maxUnavailable: 1}
   selector:
     matchLabels: {app.kubernetes.io/name: {{ $name }}}
   template:
     metadata: {{- include "ss-govern.podMetadata" (list . $name $own dict) | nindent 6 }}
     spec:
       serviceAccountName: {{ $name }}
-      {{- include "ss-govern.pod" (list . $own) | nindent 6 }}
+      {{- /* By default, the copies of a dead host's pods would stay for five more minutes. */}}
+      {{- $tolerations := $own.tolerations | default list }}
+      {{- range list "node.kubernetes.io/unreachable" "node.kubernetes.io/not-ready" }}
+      {{- if not (contains . (toJson $tolerations)) }}
+      {{- $tolerations = append $tolerations (dict "key" . "operator" "Exists" "effect" "NoExecute" "tolerationSeconds" 0) }}
+      {{- end }}
+      {{- end }}
+      {{- include "ss-govern.pod" (list . (merge (dict "tolerations" $tolerations) $own)) | nindent 6 }}
       containers:
         - name: sync
           args:
