@@ -74,9 +74,9 @@ oldest: venv-oldest ## Test the SDK with the oldest libraries that it allows
 compat: venv-dev ## Test with other projects' real clients and servers; needs Java, Go and Node.js
 	@AREA=$(AREA) scripts/compat.sh $(ARGS)
 
-test-image: venv-dev ## Build the image, and run the compose files and the chart with it; needs root
-	@$(BIN)/python tests/image/build_image.py
-	@$(BIN)/pytest -v tests/image $(ARGS)
+test-image: venv-dev ## Run the compose files on Docker, and the chart on three kubelets; needs root
+	@tests/image/bed/build.sh
+	@$(BIN)/pytest -v -s --durations=0 --durations-min=5 tests/image $(ARGS)
 
 soak: venv-dev ## Run everything under churn and kills, and look for losses and leaks: MINUTES=70
 	@$(BIN)/pytest -q -s --log-level CRITICAL tests/soak/soak.py

@@ -80,10 +80,8 @@ jobs:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
-          # A test upgrades from an earlier chart.
-          fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
-      - run: sudo env "PATH=$PATH" make test-image
+      # This runner has cgroup v2, so the tests with kubelets are skipped.
+      - run: sudo env "PATH=$PATH" ENGINE=machine make test-image
 
   compat:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'

@@ -8,9 +8,10 @@ import sys
 from pathlib import Path
 
 import pytest
-from build_image import BUILT, ROOT
 
 pytestmark = pytest.mark.timeout(900)
+
+ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.parametrize("word", ["pipx install", "uv tool install", " wheels '"])
@@ -23,11 +24,12 @@ def test_a_way_to_install(word: str, tmp_path: Path) -> None:
     script = f"""
         git clone -q --no-tags --single-branch {ROOT} clone
         {sys.executable} -m venv venv
+        pip install -q pipx uv
         cd clone
         {steps.replace("pip install --no-index", "unshare --net pip install --no-index")}
         cd .. && rm -rf clone
         ss-govern server --check --port 0
     """
-    folders = tmp_path / "venv/bin", tmp_path / ".local/bin", BUILT / "client/bin", os.defpath
+    folders = tmp_path / "venv/bin", tmp_path / ".local/bin", os.defpath
     variables = {**os.environ, "HOME": str(tmp_path), "PATH": os.pathsep.join(map(str, folders))}
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, env=variables, check=True)

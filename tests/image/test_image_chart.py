@@ -1,159 +1,238 @@
-"""The image runs the chart's pods through the steps of docs/en/operate/kubernetes.md."""
+"""The chart on real kubelets: the manual's recipes run as they are printed, and lose no call."""
 
 from __future__ import annotations
 
-import base64
-import json
 import re
-import socket
-import subprocess
+import ssl
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
-from functools import partial
-from pathlib import Path
 
 import pytest
-from build_image import ROOT
-from image_site import image, network, tool
-from support.alarm_receivers import HookHandler, MockReceiver
-from support.forked import run_forked
-from support.pods import NAMESPACE, Pods, documented, files_in, manifests
+from bed_hosts import CACHE, ROOT, RUN, WAIT_S, host, hosts, kubernetes
+from bed_shop import ADMIN, CALLS, UPGRADE, WRITES, Installation, deploying, operating
 from support.waiting import wait_until
+
+import ssgovern
 
 pytestmark = pytest.mark.timeout(1800)
 
-NODES = [f"ss-govern-{number}" for number in range(5)]
-COLLECTOR, GATEWAY = "ss-govern-collector-0", "ss-govern-gateway-a"
-OUTSIDE = 8
+NODE_LOGS = "kubectl logs --tail=-1 --prefix -l app.kubernetes.io/name=ss-govern"
 
 
-@pytest.fixture
-def pods(tmp_path: Path) -> Iterator[Pods]:
-    with ExitStack() as stack:
-        names = [*NODES, COLLECTOR, GATEWAY]
-        made = Pods(tmp_path, network(stack, OUTSIDE), {}, names, {}, image())
-        stack.callback(made.kill)
-        yield made
+@pytest.fixture(scope="module")
+def shop() -> Iterator[Installation]:
+    """The cluster, its gateway and two applications. Each test leaves all of them healthy."""
+    with hosts("h1", "h2", "h3", "h4", "lan") as is_new:
+        if is_new:
+            kubernetes("up")
+        made = Installation(RUN / "lan/prod")
+        try:
+            if not (made.folder / "cluster").exists():
+                made.install(operating("helm install"))
+                made.open_shop()
+            yield made
+        finally:
+            logs = ROOT / ".compat/logs/image/pods.log"
+            every = "kubectl logs --tail=-1 --prefix --ignore-errors -l '!none'"
+            logs.write_text(made.attempt(f"kubectl get pods,events -o wide; {every}")[1])
 
 
-@pytest.fixture
-def hook(pods: Pods) -> Iterator[MockReceiver]:
-    with pods.hosts.on(OUTSIDE):
-        receiver = MockReceiver(HookHandler, None, pods.hosts.address(OUTSIDE))
-    with receiver, ThreadPoolExecutor(1) as thread:
-        thread.submit(receiver.serve_forever)
-        yield receiver
-        receiver.shutdown()
+def test_applications_and_gateways_are_replaced(shop: Installation) -> None:
+    """Regression: on hosts without zones, both gateways landed on one host."""
+    with shop.losing_none("rolling update of the applications and the gateway"):
+        shop.run("kubectl rollout restart deployment")
+        shop.settle()
+    assert len(set(shop.hosts_of("ss-govern-gateway"))) == 2
+    assert [e["spec"]["priority"] for e in shop.pods("ss-govern")] == [1000] * 3
 
 
-def render(pods: Pods, *options: object, chart: Path = ROOT / "deploy/helm/ss-govern") -> None:
-    fixed = "ss-govern", chart, "-n", NAMESPACE, "--set=image.repository=ss-govern"
-    pods.manifests = manifests(tool("helm", "template", *fixed, *options))
+def test_the_cluster_grows_shrinks_and_renews_its_certificate(shop: Installation) -> None:
+    """None of this restarts the first three nodes."""
+    before = shop.node_uids()
+    kubernetes("worker", "4")
+    with shop.losing_none("scaling and renewal"):
+        shop.run(operating("--keys-from"))
+        shop.run(operating("replicas=4"))
+        assert len(shop.members()) == 4
+        shop.run(operating("cluster leave"))
+        assert len(shop.members()) == 3
+        renewed = (shop.folder / "renewed/kubernetes/node.pem").read_text()
+        for name, port in (("ss-govern", 7421), ("ss-govern-collector", 4318)):
+            for pod in shop.pods(name):
+                at = pod["status"]["podIP"], port
+                with shop.network():
+                    wait_until(
+                        lambda at=at: ssl.get_server_certificate(at) in renewed, seconds=WAIT_S
+                    )
+    host("remove", "h4")
+    shop.run("kubectl delete node h4")
+    assert shop.node_uids() == before
 
 
-def admin(pods: Pods, line: str) -> str:
-    return pods.exec(NODES[0], "sh", "-ec", line)
+def test_a_mistyped_setting_is_rolled_back(shop: Installation) -> None:
+    """Only the last pod fails, and the guard does not stand in the way of its repair."""
+    before = shop.node_uids()
+    with shop.losing_none("a mistyped setting and its rollback"):
+        shop.run(f"{UPGRADE} --set settings.session.ttl_ms=soon")
+        shop.until("kubectl logs ss-govern-2 | grep ttl_ms.*soon")
+        shop.run(operating("helm rollback"))
+    assert shop.node_uids()[:2] == before[:2]
 
 
-def start(pods: Pods, *names: str) -> None:
-    pods.start(*names)
-    wait_until(lambda: all(map(pods.is_ready, names)), pods.logs, 300)
+def test_a_host_is_drained(shop: Installation) -> None:
+    """Its node waits for the host, and the other pods move."""
+    drained = shop.pods("cart", "app")[0]["spec"]["nodeName"]
+    with shop.losing_none("draining a host"):
+        shop.run(f"kubectl drain {drained} --delete-emptydir-data; kubectl uncordon {drained}")
+        shop.settle()
 
 
-def until_whole(pods: Pods, count: int) -> None:
-    def is_whole() -> bool:
-        status = json.loads(admin(pods, "ss-govern cluster status --json"))
-        return (status["health"], len(status["nodes"])) == ("good", count)
-
-    wait_until(is_whole, pods.logs, 400)
-
-
-def restart_in_turn(pods: Pods, *names: str) -> None:
-    for name in names:
-        assert pods.stop(name) == 0
-        start(pods, name)
-
-
-def retire_first_token(pods: Pods) -> None:
-    """Follow `doctor`'s advice, except for the collector's restart."""
-    assert "[first-token]" in admin(pods, "ss-govern doctor || true")
-    secret = pods.secrets["ss-govern"]
-    secret["admin.token"] = admin(pods, "ss-govern access tokens create --role admin").encode()
-    secret["cluster.toml"] = re.sub(rb"admin_token_hash.*", b"", secret["cluster.toml"])
-    restart_in_turn(pods, *NODES[2::-1])
-    until_whole(pods, 3)
+def start_sync(shop: Installation, on: str) -> None:
+    """Start the sync and an imported pod on one host, and a second imported pod on another."""
+    shop.run(f"""
+        {ADMIN} access grant sync --grant 'default default/* read,register,write' \\
+            --kubernetes sync | kubectl apply -f -
+        for each in h1 {on}; do
+            kubectl run plain-$each --image localhost/pause:1 --labels app=plain \\
+                --overrides '{{"spec": {{"nodeName": "'$each'"}}}}'
+        done
+        kubectl create service clusterip plain --tcp 80
+        kubectl label service plain ss-govern/import=true
+        kubectl cordon -l kubernetes.io/hostname!={on}
+        {UPGRADE} --set sync.enabled=true,sync.name=east \\
+            --set 'sync.tokenSecret=sync,sync.export={{stock}}'
+        kubectl rollout status deployment ss-govern-sync
+        kubectl uncordon h1 h2 h3
+    """)
 
 
-def until_doctor_is_content(pods: Pods) -> None:
-    busy = {"stalls", "disk-slow", "latency", "data-dir"}
-    doctor = partial(admin, pods, "ss-govern doctor")
-    wait_until(lambda: set(re.findall(r"\[([a-z-]+)\]", doctor())) <= busy, doctor, 120)
+def until_in_sync(shop: Installation, dead: str = "") -> None:
+    """Wait until both directions offer exactly the pods on the living hosts."""
+
+    def living(name: str) -> set[str]:
+        pods = shop.pods(name, "app")
+        return {e["status"].get("podIP") for e in pods if e["spec"]["nodeName"] != dead}
+
+    def offered() -> tuple[set[str], set[str]]:
+        listed = shop.attempt("kubectl exec ss-govern-2 -- ss-govern get plain")[1]
+        slices = shop.get("endpointslices -l kubernetes.io/service-name=stock")["items"]
+        endpoints = [each for it in slices for each in it["endpoints"] or ()]
+        return (
+            set(re.findall(r"(10\.244\.\d+\.\d+).* up\b", listed)),
+            {each["addresses"][0] for each in endpoints if each["conditions"]["ready"]},
+        )
+
+    wait_until(lambda: offered() == (living("plain"), living("stock")), offered, WAIT_S)
 
 
-def test_a_new_installation_passes_doctor_grows_and_restores(
-    pods: Pods, hook: MockReceiver, tmp_path: Path
-) -> None:
-    """No pod needs the first token, and the daily backup brings a secret item back."""
-    ports = "nacos,eureka,consul,zookeeper,spring-config,skywalking"
-    options = f"--kubernetes={NAMESPACE}", f"--out={tmp_path}/c", f"--ports={ports}", "--gateway"
-    assert run_forked("cluster", "init", *options).returncode == 0
-    folder = tmp_path / "c/kubernetes"
-    receiver = f'[ops]\ntype = "webhook"\nurl = "http://{hook.address}"\nnotices = ["cluster"]\n'
-    receiver += f'[alive]\ntype = "heartbeat"\nurl = "http://{hook.address}"\n'
-    (folder / "receivers.toml").write_text(receiver)
-    for (_, name), secret in manifests(tool("kubectl", "kustomize", folder)).items():
-        pods.secrets[name] = {key: base64.b64decode(it) for key, it in secret["data"].items()}
-    values = "-f", folder / "values.yaml", "--set=settings.backup.interval_s=45"
-    render(pods, *values)
-    start(pods, *NODES[:3], COLLECTOR, GATEWAY)
-    with pods.hosts.on(OUTSIDE):
-        for name in (NODES[0], COLLECTOR, GATEWAY):
-            for each in pods.manifests["Service", name[:-2]]["spec"]["ports"]:
-                address = pods.hosts.address(pods.numbers[name]), each["port"]
-                socket.create_connection(address, 30).close()
-    assert pods.exec(COLLECTOR, "ls", "/etc/ss-govern").split() == ["receivers.toml", "token"]
-    admin(pods, "echo pw=s3cret > /dev/shm/db; ss-govern config publish /dev/shm/db --secret")
-    retire_first_token(pods)
-    backups = partial(admin, pods, "ls /var/lib/ss-govern-backups/*.ssgb || true")
-    earlier = backups()
-    until_doctor_is_content(pods)
-    start(pods, *NODES[3:])
-    until_whole(pods, 5)
-    wait_until(lambda: backups() != earlier, pods.logs, 180)
+def test_updates_wait_for_a_dead_host(shop: Installation) -> None:
+    """Regression: an upgrade stopped a second node, and restarted nodes blamed their firewall."""
+    dead = max(shop.hosts_of("ss-govern")[:2])
+    start_sync(shop, dead)
+    until_in_sync(shop)
+    before = shop.node_uids()
+    host("power_off", dead)
+    shop.until("kubectl get statefulset ss-govern | grep 2/3")
+    until_in_sync(shop, dead)
 
-    for name in NODES:
-        pods.containers[name].kill()
-        pods.lose_volume(name)
-    render(pods, *values, "--set=maintenance=true")
-    pods.start(NODES[0])
-    restore = documented("ss-govern restore").partition(" -- ")[2]
-    admin(pods, restore.replace("FILE", Path(backups().split()[-1]).name))
-    pods.stop(NODES[0])
-    render(pods, *values)
-    start(pods, *reversed(NODES))
-    until_whole(pods, 5)
-    assert "pw=s3cret" in admin(pods, "ss-govern config get db")
-    wait_until(lambda: COLLECTOR in admin(pods, "ss-govern telemetry status"), pods.logs, 120)
+    with shop.losing_none("updates while a host is dead", WRITES):
+        unguarded = shop.attempt(f"{UPGRADE} --set updateGuard=false,settings.session.ttl_ms=9000")
+        assert "would restart ss-govern-2" in unguarded[1]
+        for change in (
+            "kubectl rollout restart statefulset ss-govern",
+            f"{UPGRADE} --set settings.session.ttl_ms=soon",
+            "helm rollback ss-govern",
+        ):
+            shop.run(change)
+            seen = "jsonpath={.status.observedGeneration}"
+            generation = shop.get("statefulset ss-govern")["metadata"]["generation"]
+            shop.run(f"kubectl wait statefulset/ss-govern --for={seen}={generation}")
+            assert before[2] in shop.node_uids()
+        shop.until("kubectl describe statefulset ss-govern | grep 'another node is down'")
+
+    with shop.losing_none("the host's return, and the rolling restart of the nodes"):
+        kubernetes("worker", dead[1:])
+        shop.run(operating("ttl_ms=10000"))
+        shop.settle()
+        shop.members()
+    assert not set(before) & set(shop.node_uids())
+    assert not re.findall(r".*(?:firewall|takes part again|ERROR).*", shop.run(NODE_LOGS))
+    until_in_sync(shop)
+    shop.run("kubectl delete pod -l app=plain --wait=false")
 
 
-def test_the_chart_of_0_5_upgrades_with_its_secret(pods: Pods, tmp_path: Path) -> None:
-    """An old pod can restart midway, and a collector whose token was retired is not ready."""
-    archive = f"git archive c3fb523f deploy/helm | tar -x -C {tmp_path}"
-    subprocess.run(["sh", "-ec", archive], cwd=ROOT, check=True)
-    assert run_forked("access", "init", "--cluster", f"--write={tmp_path}/s").returncode == 0
-    pods.secrets["ss-govern"] = files_in(tmp_path / "s")
-    render(pods, chart=tmp_path / "deploy/helm/ss-govern")
-    old = pods.manifests["StatefulSet", "ss-govern"]
-    start(pods, *NODES[:3])
-    render(pods)
-    restart_in_turn(pods, NODES[2])
-    pods.manifests["StatefulSet", "ss-govern"] = old
-    restart_in_turn(pods, NODES[0])
-    render(pods)
-    start(pods, COLLECTOR)
-    retire_first_token(pods)
-    wait_until(lambda: not pods.is_ready(COLLECTOR), pods.logs, 120)
-    restart_in_turn(pods, COLLECTOR)
-    start(pods, NODES[3])
-    until_whole(pods, 4)
+def upgrade_from_the_last_release() -> None:
+    old = Installation(RUN / "lan/old")
+    old.install(f"""
+        PYTHONPATH={CACHE}/release/src ss-govern cluster init --kubernetes old
+        kubectl create namespace old
+        kubectl label namespace old pod-security.kubernetes.io/enforce=restricted
+        kubectl config set-context --current --namespace old
+        kubectl apply -k cluster/kubernetes
+        helm install ss-govern {CACHE}/release/deploy/helm/ss-govern \\
+            -f cluster/kubernetes/values.yaml --set image.repository=registry.example/ss-govern
+        kubectl rollout status statefulset ss-govern
+    """)
+    publish_secret_item(old)
+    assert old.run(f"{ADMIN} cluster status").count("0.7.0") >= 3
+    old.run(operating("ttl_ms=10000"))
+    old.settle()
+    old.members()
+    assert old.run(f"{ADMIN} cluster status").count(ssgovern.__version__) >= 3
+    assert "pw=s3cret" in old.run(f"{ADMIN} config get db")
+    old.run("helm uninstall ss-govern")
+
+
+def publish_secret_item(cluster: Installation) -> None:
+    publish = "echo pw=s3cret > /dev/shm/db; ss-govern config publish /dev/shm/db --secret"
+    cluster.run(f"kubectl exec ss-govern-0 -- sh -ec '{publish}'")
+
+
+def test_rollouts_and_an_upgrade_from_the_last_release(shop: Installation) -> None:
+    """A bad version is rolled back, and a good one promoted."""
+
+    def roll_out(version: str) -> tuple[int, str]:
+        manifest = re.sub(r"(?<!:)(?<!/)v1", version, deploying("# stock.yaml"))
+        shop.run("kubectl apply -f -", manifest.replace("replicas: 2", "replicas: 0"))
+        return shop.attempt(f"""
+            export SS_GOVERN_SERVER=ss-govern.prod.svc:7420 SS_GOVERN_TLS_CA=cluster/operator/ca.pem
+            ss-govern rollout start stock --to {version} --exec 'ss-govern kubernetes scale' \\
+                --token-file cluster/operator/admin.token --ignore slow \\
+                --steps 50% --step-time 20s --calls 30 --watch 20s --grace 1s
+        """)
+
+    def versions() -> list[str]:
+        return [each["metadata"]["labels"]["version"] for each in shop.pods("stock", "app")]
+
+    # Both tasks mostly wait, so they overlap.
+    with ThreadPoolExecutor(1) as thread:
+        upgrade = thread.submit(upgrade_from_the_last_release)
+        with shop.losing_none("a promoted rollout", CALLS):
+            code, output = roll_out("v2")
+            assert code == 0, output
+            shop.settle()
+        assert versions() == ["v2", "v2"]
+        with (
+            pytest.raises(AssertionError, match="500 stock-bad"),
+            shop.losing_none("a bad version", CALLS),
+        ):
+            code, output = roll_out("bad")
+        assert (code, "rolled back" in output) == (1, True), output
+        shop.settle()
+        assert versions() == ["v2", "v2"]
+        upgrade.result()
+
+
+def test_a_backup_is_restored(shop: Installation) -> None:
+    """Calls go on, although the backup lists pods that are gone."""
+    publish_secret_item(shop)
+    shop.run(f"{ADMIN} backup /var/lib/ss-govern-backups/FILE")
+    shop.run(f"kubectl delete pod {shop.pods('stock', 'app')[0]['metadata']['name']}")
+    shop.settle()
+    with shop.losing_none("a restore", CALLS):
+        assert ".ssgb" in shop.run(operating("maintenance=true"))
+        shop.members()
+        for name in ("stock", "cart"):
+            shop.until(f"[ $({ADMIN} get {name} | grep -c ' up ') = 2 ]")
+        assert "pw=s3cret" in shop.run(f"{ADMIN} config get db")
+        shop.until(f"{ADMIN} telemetry status | grep ss-govern-collector-0")
