@@ -258,9 +258,8 @@ class SwitchTracker:
         for key in side.gone.keys() & other.present.keys():
             del side.gone[key]
         lost = [each for each, since_s in side.gone.values() if now_s - since_s < LINGER_S]
-        if _is_several(lost) and count_processes(lost) >= _SWITCH_SHARE * count_processes(
-            side.present.values()
-        ):
+        present = count_processes(side.present.values()) if lost else 0
+        if _is_several(lost) and count_processes(lost) >= _SWITCH_SHARE * present:
             side.left_at_s = now_s
         side.gone = {key: it for key, it in side.gone.items() if now_s < self._end_s(side, it)}
 
@@ -318,10 +317,8 @@ class SwitchTracker:
             return it is not None and it.instance.healthy and it.connection not in lost
 
         def is_there(key: ServiceAddress) -> bool:
-            it, is_fresh = (
-                self._nacos.present.get(key),
-                now_s - self._nacos.listed_at_s < _EVIDENCE_S,
-            )
+            it = self._nacos.present.get(key)
+            is_fresh = now_s - self._nacos.listed_at_s < _EVIDENCE_S
             return is_fresh and it is not None and it.instance.healthy and key not in self._handed
 
         for each in self.way_back.find_stranded(is_here, is_there, now_s):
