@@ -105,7 +105,9 @@ def test_every_planted_difference_is_found(
         ("well-known-key", "the key of Nacos's tokens"),
         ("route", "switches"),
     }
-    assert (code, report["old_clients"]) == (1, [])
+    # The log shows this test's own requests.
+    clients = [each["version"] for each in report["old_clients"]]
+    assert (code, clients) == (1, [nacos.http.headers["user-agent"]])
     logs = str(nacos.home / "logs")
     measured.append(run_forked("migrate", "check", as_admin(nacos), "--access-log", logs).stdout)
     wrong = run_forked("migrate", "check", as_admin(nacos, "wrong"))
