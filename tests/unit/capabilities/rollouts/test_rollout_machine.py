@@ -724,7 +724,7 @@ def test_doubtful_steps_are_refused(text: str) -> None:
 
 @pytest.mark.slow
 def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
-    command = [sys.executable, "-m", "benchmarks.rollout_judge", "--json", "--jobs", "1"]
+    command = [sys.executable, "-m", "benchmarks.rollouts.judge", "--json", "--jobs", "1"]
     command += ["--only", "^(?!.*(1 old|fails 1 |fails 20|slow|route|only|cache|200 callers))"]
     done = subprocess.run(
         [*command, "--rates", "10", "--runs", "30", "--ours"],

@@ -1,4 +1,4 @@
-"""Seeded traffic of a service's direct callers, for `rollout_judge`.
+"""Seeded traffic of a service's direct callers, for `judge.py`.
 
 The first caller receives as many calls as the service, and the others a tenth to all of that. All
 fail 0.1 % of their calls. The first three, and every tenth of the others, have one trouble:

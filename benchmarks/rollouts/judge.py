@@ -1,4 +1,4 @@
-"""Run rollouts through the real judge, on seeded traffic: `python -m benchmarks.rollout_judge`.
+"""Run rollouts through the real judge, on seeded traffic: `python -m benchmarks.rollouts.judge`.
 
 Beside it stands a model of the usual fixed threshold: 99 % success in each minute, a minute without
 calls is a miss, and five misses roll back. Both use the default steps. The old version fails 0.1 %
@@ -21,7 +21,7 @@ from concurrent.futures import ProcessPoolExecutor
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
-from benchmarks.rollout_callers import CallerTraffic
+from benchmarks.rollouts.callers import CallerTraffic
 from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
 from ssgovern.capabilities.rollouts.deployments.model import JUDGING, NOT_JUDGED, WORSE, Deployment
 from ssgovern.capabilities.rollouts.judging import baseline, callers

@@ -1,0 +1,1 @@
+"""Seeded rollouts and deployments, which run through the real judge."""
