@@ -24,11 +24,11 @@ from typing import NamedTuple
 from benchmarks.rollouts.callers import CallerTraffic
 from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
 from ssgovern.capabilities.rollouts.deployments.model import JUDGING, NOT_JUDGED, WORSE, Deployment
-from ssgovern.capabilities.rollouts.judging import baseline, callers
+from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, callers
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
-from ssgovern.capabilities.rollouts.states import caller_blame, machine
+from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.capabilities.rollouts.states.transitions import Seen
 from ssgovern.model import ServiceKey
 

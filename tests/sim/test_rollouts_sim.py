@@ -18,7 +18,7 @@ import pytest
 
 import ssgovern
 from ssgovern.capabilities.rollouts import limits, service, wording
-from ssgovern.capabilities.rollouts.commands.following import RolloutClient
+from ssgovern.capabilities.rollouts.commands.progress import RolloutClient
 from ssgovern.capabilities.rollouts.deployments.model import Deployment
 from ssgovern.capabilities.rollouts.judging.callers import (
     CallerInterval,

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.count_reader import CountReader
 from ssgovern.capabilities.rollouts.judging import callers
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval, CallerWatch
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.model import HarmedCaller, Rollout
-from ssgovern.capabilities.rollouts.reading import CountReader
 from ssgovern.capabilities.rollouts.states.transitions import aligned
 from ssgovern.capabilities.telemetry.changes.instances import query_range
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery, OutcomesQuery, TopologyQuery

@@ -15,18 +15,18 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.count_reader import turn_of
 from ssgovern.capabilities.rollouts.dubbo_ports import DubboPorts
-from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging import baseline, caller_blame
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Calls, Tally
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger
 from ssgovern.capabilities.rollouts.model import ALL, Cause, Rollout, Wait
-from ssgovern.capabilities.rollouts.observing import Observer, Roster, in_time, stalled_step
+from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time, stalled_step
+from ssgovern.capabilities.rollouts.preflight import labelled_instances
 from ssgovern.capabilities.rollouts.readers import ReaderWatch
-from ssgovern.capabilities.rollouts.reading import turn_of
-from ssgovern.capabilities.rollouts.starting import labelled_instances
-from ssgovern.capabilities.rollouts.states import caller_blame, machine, steering, takeover
+from ssgovern.capabilities.rollouts.states import machine, steering, takeover
 from ssgovern.capabilities.rollouts.states.transitions import Seen, aligned
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.store import (

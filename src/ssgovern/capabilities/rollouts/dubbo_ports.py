@@ -11,7 +11,7 @@ import math
 from collections.abc import Sequence
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.starting import labelled_instances
+from ssgovern.capabilities.rollouts.preflight import labelled_instances
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance, ServiceKey

@@ -10,7 +10,7 @@ from pydantic import Field
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch
-from ssgovern.capabilities.rollouts.judging.signs import SignName
+from ssgovern.capabilities.rollouts.judging.signals import SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, CallSummary, Record, Tally
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 
@@ -80,8 +80,8 @@ class RolloutPlan(Record):
         max_length=limits.ROLLOUT_ALARMS_MAX,
         description="alarms, as NAME or SERVICE/NAME, that roll it back when they fire",
     )
-    ignore: list[SignName] = Field(
-        default=[], max_length=20, description="signs that this release changes on purpose"
+    ignore: list[SignalName] = Field(
+        default=[], max_length=20, description="signals that this release changes on purpose"
     )
     ignore_callers: list[Text] = Field(
         default=[],
@@ -125,7 +125,7 @@ class RolloutEvent(Record):
     percent: float = Field(description="the new version's share of the traffic from then on")
     cause: Cause = ""
     detail: str = Field(default="", description="the alarm, or a program's objection")
-    sign: str = Field(default="", description="the sign behind the cause `failing` or `slow`")
+    sign: str = Field(default="", description="the signal behind the cause `failing` or `slow`")
     by: str = Field(default="", description="the person; empty for the rollout itself")
     new: CallSummary | None = Field(default=None, description="the counts behind a verdict")
     old: CallSummary | None = None

@@ -12,7 +12,7 @@ from contextlib import suppress
 from functools import partial
 
 from ssgovern.capabilities.configuration.guards import APPROVE
-from ssgovern.capabilities.rollouts import bodies, guards, limits, starting, wording
+from ssgovern.capabilities.rollouts import bodies, guards, limits, preflight, wording
 from ssgovern.capabilities.rollouts.ledger import StoredRollout, item_of
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.service import RolloutService
@@ -76,7 +76,7 @@ class RolloutOperations:
         return rollout
 
     async def _start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> StoredRollout:
-        service, plan = self._service, starting.completed(asked)
+        service, plan = self._service, preflight.completed(asked)
         found = await self._read(key)
         check_service(key.service)
         guards.START.check(self._actor, _item_of(key, plan))
@@ -89,8 +89,8 @@ class RolloutOperations:
         last = None if found is None else found.rollout
         now_ms = service.runtime.wall_ms()
         registry = await service.cluster.registry(key.namespace)
-        instances = await starting.instances_of(key, registry, now_ms)
-        if found is not None and starting.is_repeat(found.rollout, plan, instances):
+        instances = await preflight.instances_of(key, registry, now_ms)
+        if found is not None and preflight.is_repeat(found.rollout, plan, instances):
             return found
         # A rollout that waits for a healthy instance of its winner must not keep a hotfix away.
         if last is not None and not last.is_over and last.waits_for != "winner":
@@ -118,12 +118,12 @@ class RolloutOperations:
             admitted=[] if last is None else last.admitted,
             takeover=None if last is None else last.hold,
         )
-        is_approved = await starting.survey(rollout, last, instances, registry, service.observer)
+        is_approved = await preflight.survey(rollout, last, instances, registry, service.observer)
         if plan.config:
             may_read = partial(self._may_read, key)
-            await starting.survey_readers(rollout, registry, service.observer, may_read)
+            await preflight.survey_readers(rollout, registry, service.observer, may_read)
         if plan.ignore or rollout.is_alone:
-            self._check_upgraded("ignore a sign" if plan.ignore else "do without an old version")
+            self._check_upgraded("ignore a signal" if plan.ignore else "do without an old version")
         if is_approved or not service.config.is_protected(_item_of(key, plan)):
             machine.begin(rollout, now_ms, self._caller)
         else:

@@ -20,7 +20,7 @@ from ssgovern.capabilities.rollouts.deployments.versions import RunningVersions
 from ssgovern.capabilities.rollouts.driver import RolloutDriver
 from ssgovern.capabilities.rollouts.ledger import ACTIVE, KEEPING_OUT, NEWEST, RolloutLedger
 from ssgovern.capabilities.rollouts.model import Rollout
-from ssgovern.capabilities.rollouts.observing import Observer, TelemetryObserver
+from ssgovern.capabilities.rollouts.observer import Observer, TelemetryObserver
 from ssgovern.capabilities.rollouts.states.steering import author_of
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, shard_of

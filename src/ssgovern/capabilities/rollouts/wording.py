@@ -114,7 +114,7 @@ _CAUSES: dict[Cause, Text] = {
     "hold": Text("put on hold", "已暂停"),
     "resumed": Text("resumed", "已继续"),
 }
-_SIGNS = {
+_SIGNALS = {
     "failing": _CAUSES["failing"],
     "slow": _CAUSES["slow"],
     "silent": Text(
@@ -138,7 +138,7 @@ _LOST_ROUTE = Text(
     "{new} no longer serves the route {detail}, and answers more unknown paths with 4xx than {old}",
     "{new} 不再提供路由 {detail}，对未知路径返回的 4xx 也多于 {old}",
 )
-_SIGN_COUNTS = {
+_SIGNAL_COUNTS = {
     "4xx": Text("{} answered with 4xx", "{} 次应答为 4xx"),
     "3xx": Text("{} redirected", "{} 次被重定向"),
     "dependencies": Text("{} calls to dependencies failed", "对依赖的调用有 {} 次失败"),
@@ -492,7 +492,7 @@ def steps(rollout: Rollout, language: Language = "en") -> list[str]:
 
 def _cause(rollout: Rollout, event: RolloutEvent, language: Language) -> str:
     """Say why an event happened; empty if it followed the plan."""
-    text = _filled(_SIGNS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
+    text = _filled(_SIGNALS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
     if event.is_shared:
         text = _filled(_SHARED[event.state], rollout, language, "")
     elif event.caller:
@@ -505,7 +505,7 @@ def _cause(rollout: Rollout, event: RolloutEvent, language: Language) -> str:
     elif event.route:
         text += _ON_ROUTE.of(language).format(event.route)
     if event.sign:
-        text += Text(f" (sign: {event.sign})", f"（迹象：{event.sign}）").of(language)
+        text += Text(f" (signal: {event.sign})", f"（信号：{event.sign}）").of(language)
     elif event.state == "retiring" and not text and (why := why_unjudged(rollout)):
         text = _filled(_UNJUDGED[why], rollout, language, "")
     by = event.by
@@ -649,10 +649,12 @@ def stop_them(rollout: Rollout, language: Language = "en") -> str:
     return _filled(_STOP_THEM, rollout, language, "")
 
 
-def sign_counts(calls: CallSummary, language: Language = "en") -> list[str]:
-    """Give the counts behind the other signs that are not zero."""
+def signal_counts(calls: CallSummary, language: Language = "en") -> list[str]:
+    """Give the counts behind the other signals that are not zero."""
     found = calls.signs
-    return [text.of(language).format(found[k]) for k, text in _SIGN_COUNTS.items() if found.get(k)]
+    return [
+        text.of(language).format(found[k]) for k, text in _SIGNAL_COUNTS.items() if found.get(k)
+    ]
 
 
 def waiting(rollout: Rollout, language: Language = "en") -> str:
@@ -694,11 +696,11 @@ def counts(
     language: Language = "en",
     *,
     is_shared: bool = False,
-    sign: str = "",
+    signal: str = "",
 ) -> str:
     """Give the counts of both versions, or of the whole service now and before, in one line.
 
-    The count behind the deciding `sign` comes first.
+    The count behind the deciding `signal` comes first.
     """
     names = new_name(rollout, language), old_side(rollout, old, language)
     if is_shared:
@@ -712,9 +714,9 @@ def counts(
         found = [failed.of(language)] if e.calls else [Text("no calls", "没有调用").of(language)]
         found += [Text(f"{e.slow} slow", f"{e.slow} 次过慢").of(language)] if e.slow else []
         found += [f"p95 {e.p95_ms:g} ms"] if e.p95_ms else []
-        found += sign_counts(e, language)
-        if sign in _SIGN_COUNTS and e.signs.get(sign):
-            deciding = _SIGN_COUNTS[sign].of(language).format(e.signs[sign])
+        found += signal_counts(e, language)
+        if signal in _SIGNAL_COUNTS and e.signs.get(signal):
+            deciding = _SIGNAL_COUNTS[signal].of(language).format(e.signs[signal])
             found = [deciding, *(each for each in found if each != deciding)]
         return comma.join(found)
 
@@ -763,17 +765,19 @@ def grounds(rollout: Rollout, happened: RolloutEvent, language: Language = "en")
 
 def _explained(what: str, rollout: Rollout, happened: RolloutEvent, language: Language) -> str:
     parts = [COLON.of(language).join(filter(None, (what, _cause(rollout, happened, language))))]
-    new, old, sign = happened.new, happened.old, happened.sign
+    new, old, signal = happened.new, happened.old, happened.sign
     if (caller := happened.caller) and caller.calls:
         route = caller.route and _CALLER_ROUTE.of(language).format(caller.route)
         parts.append(_CALLER_FIGURES.of(language).format(caller) + route)
     elif happened.new_on_route and happened.old_on_route:
         on_route = counts(
-            rollout, happened.new_on_route, happened.old_on_route, language, sign=sign
+            rollout, happened.new_on_route, happened.old_on_route, language, signal=signal
         )
         parts.append(Text("On that route, {}", "该路由上，{}").of(language).format(on_route))
     elif new and old and (new.calls or new.signs.get("error-logs")):
-        parts.append(counts(rollout, new, old, language, is_shared=happened.is_shared, sign=sign))
+        parts.append(
+            counts(rollout, new, old, language, is_shared=happened.is_shared, signal=signal)
+        )
     return Text(". ", "。").of(language).join(filter(None, parts))
 
 

@@ -14,12 +14,12 @@ from support.telemetry import CLIENT, NOW_MS, SERVER, Stores, calls, report, spa
 
 from ssgovern import Instance
 from ssgovern.capabilities.rollouts.caller_counts import CallerCounts
+from ssgovern.capabilities.rollouts.count_reader import CountReader
 from ssgovern.capabilities.rollouts.deployments import reported
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
-from ssgovern.capabilities.rollouts.observing import Roster, TelemetryObserver
-from ssgovern.capabilities.rollouts.reading import CountReader
+from ssgovern.capabilities.rollouts.observer import Roster, TelemetryObserver
 from ssgovern.capabilities.telemetry.answers import MissingCollector
 from ssgovern.capabilities.telemetry.queries import QUERIES, SignsQuery, VersionsQuery
 from ssgovern.collector.federation import parse_question

@@ -9,13 +9,12 @@ from typing import Any
 import pytest
 
 from ssgovern.bilingual import LANGUAGES
-from ssgovern.capabilities.rollouts import limits, wording
-from ssgovern.capabilities.rollouts.judging import verdicts
+from ssgovern.capabilities.rollouts import limits, summary, wording
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
-from ssgovern.capabilities.rollouts.observing import TelemetryObserver
-from ssgovern.capabilities.rollouts.starting import completed
+from ssgovern.capabilities.rollouts.observer import TelemetryObserver
+from ssgovern.capabilities.rollouts.preflight import completed
 from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.capabilities.rollouts.states.transitions import Seen
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
@@ -101,8 +100,8 @@ class Release:
         return [(each.sign, each.route) for each in self.rollout.events if each.sign]
 
     def notes(self) -> str:
-        assert len(verdicts.notes(self.rollout, "zh")) == len(verdicts.notes(self.rollout))
-        return " ".join(verdicts.notes(self.rollout))
+        assert len(summary.notes(self.rollout, "zh")) == len(summary.notes(self.rollout))
+        return " ".join(summary.notes(self.rollout))
 
 
 @pytest.mark.parametrize("how", ["failing", "4xx", "3xx", "slow", "gone"])
@@ -113,7 +112,7 @@ def test_a_rare_route_decides_and_is_named(how: str) -> None:
     words = "no longer serves the route" if how == "gone" else "on the route"
     assert f"{words} GET /export" in wording.outcome(run.rollout)
     assert "GET /export" in wording.outcome(run.rollout, "zh")
-    assert "GET /export" in [row[0] for row in verdicts.route_rows(run.rollout)]
+    assert "GET /export" in [row[0] for row in summary.route_rows(run.rollout)]
 
 
 @pytest.mark.parametrize("routes", [["GET /export"], list(RATES)])
@@ -224,7 +223,7 @@ def test_the_console_shows_routes_as_text_and_the_notes_of_a_promotion(language:
     for seconds in (100, 3_000):
         run.serve(seconds, {}, rates={**RATES, "GET /<b>": 20})
         rights = {"publish": True, "approve": False}
-        page = renderer.piece("rollout_panel", run.rollout, wording, language, rights, verdicts)
+        page = renderer.piece("rollout_panel", run.rollout, wording, language, rights, summary)
         assert ">GET /&lt;b&gt;</td>" in page
         assert ("WebSocket" in page) == run.rollout.is_decided == (seconds > 100)
 

@@ -14,15 +14,15 @@ import pytest
 
 from ssgovern import Instance
 from ssgovern.bilingual import LANGUAGES
-from ssgovern.capabilities.rollouts import observing, wording
+from ssgovern.capabilities.rollouts import observer, summary, wording
 from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
 from ssgovern.capabilities.rollouts.deployments.model import Deployment
-from ssgovern.capabilities.rollouts.judging import baseline, callers, verdicts
+from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, callers
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls
 from ssgovern.capabilities.rollouts.model import CriticalAlarm, Rollout, RolloutPlan, RolloutWarning
-from ssgovern.capabilities.rollouts.starting import completed
-from ssgovern.capabilities.rollouts.states import caller_blame, machine, steering
+from ssgovern.capabilities.rollouts.preflight import completed
+from ssgovern.capabilities.rollouts.states import machine, steering
 from ssgovern.capabilities.rollouts.states.transitions import Seen
 from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
@@ -188,7 +188,7 @@ def test_an_alarm_that_is_not_known_to_be_fine_holds_a_step(doubt: str, percent:
 def test_the_alarm_of_a_rolled_back_version_does_not_block_its_fix() -> None:
     def concerns(service: str, version: str) -> bool:
         alarm = AlarmFacts(namespace="", service=service, name="a", on="version", subject=version)
-        return observing.concerns(Run(to="v3").rollout, alarm)
+        return observer.concerns(Run(to="v3").rollout, alarm)
 
     assert [concerns("orders", each) for each in ("v1", "v2", "v3")] == [True, False, True]
     assert concerns("stock", "v2")
@@ -328,7 +328,7 @@ def test_each_sign_rolls_back_and_is_named(sign: str, steps: list[Any]) -> None:
     run.wait(100, new=0)
     assert run.wait(400, SIGNS[sign]) == ("rolled-back", 0)
     assert [each.sign for each in run.rollout.events if each.cause] == [sign, sign]
-    assert f"(sign: {sign})" in wording.outcome(run.rollout)
+    assert f"(signal: {sign})" in wording.outcome(run.rollout)
     assert sign in wording.outcome(run.rollout, "zh")
 
 
@@ -550,7 +550,7 @@ def test_without_an_old_instance_the_baseline_judges(how: str) -> None:
     said = wording.event(rollout, rollout.verdict), wording.change(rollout, rollout.verdict)
     for text in (*said, wording.outcome(rollout), wording.stall(rollout)):
         assert "v2 is bad and still serves" in text
-    assert verdicts.notes(rollout)[0].startswith("Deploy v1 again")
+    assert summary.notes(rollout)[0].startswith("Deploy v1 again")
     assert (run.wait(120), rollout.kept_out) == (("rolled-back", 0), ["v2"])
 
 
@@ -796,7 +796,7 @@ def test_a_caller_that_stays_down_delays_a_release_only_once() -> None:
     run = Run()
     assert beside(run, 2_000, lambda _: {"a": FAILING}) == ("done", 100)
     assert (run.causes(), run.rollout.strikes) == (["failing"], 0)
-    assert "the caller billing got worse" in " ".join(verdicts.notes(run.rollout))
+    assert "the caller billing got worse" in " ".join(summary.notes(run.rollout))
 
 
 def test_a_callers_own_canary_is_not_blamed_even_if_it_moves_in_step() -> None:
@@ -838,12 +838,12 @@ def test_each_critical_alarm_holds_a_step_until_it_ends_or_is_accepted() -> None
         assert run.wait(1_000) == ("judging", percent)
         assert "billing/errors" in wording.waiting(run.rollout)
         assert machine.is_stalled(run.rollout, run.now_ms)
-        told.add(observing.stalled_step(run.rollout))
+        told.add(observer.stalled_step(run.rollout))
         if episode == 1:
             run.obey("promote")
     run.rollout.critical.pop()
     assert (run.wait(1_500), len(told)) == (("done", 100), 2)
-    assert "billing/errors" in " ".join(verdicts.notes(run.rollout))
+    assert "billing/errors" in " ".join(summary.notes(run.rollout))
 
 
 def test_a_critical_alarm_does_not_delay_a_rollback() -> None:
@@ -870,7 +870,7 @@ def test_only_critical_alarms_that_fired_during_a_rollout_count() -> None:
         "pending": {"progress": AlarmProgress()},
     }
     ledger = AlarmLedger(alarms=[TrackedAlarm(name=name, **usual | e) for name, e in kinds.items()])
-    assert [each.name for each in observing.critical_since_start(run.rollout, ledger)] == ["new"]
+    assert [each.name for each in observer.critical_since_start(run.rollout, ledger)] == ["new"]
 
 
 @pytest.mark.parametrize(

@@ -22,7 +22,7 @@ from support.web import Site
 
 import ssgovern
 from ssgovern.capabilities.rollouts import limits as rollout_limits
-from ssgovern.capabilities.rollouts.observing import TelemetryObserver
+from ssgovern.capabilities.rollouts.observer import TelemetryObserver
 from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.sdk.client.operating.access import AccessAdministration

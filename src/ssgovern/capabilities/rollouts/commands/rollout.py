@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar, get_args
 import click
 
 from ssgovern.capabilities.configuration.commands.text import read_text
-from ssgovern.capabilities.rollouts.judging.signs import SignName
+from ssgovern.capabilities.rollouts.judging.signals import SignalName
 from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
@@ -25,7 +25,7 @@ from ssgovern.sdk.configuration.values import Audience
 from ssgovern.sdk.rules.language import values
 
 if TYPE_CHECKING:
-    from ssgovern.capabilities.rollouts.commands.following import RolloutClient
+    from ssgovern.capabilities.rollouts.commands.progress import RolloutClient
     from ssgovern.capabilities.rollouts.model import Rollout
 
 P = ParamSpec("P")
@@ -95,7 +95,7 @@ def _waiting(function: Callable[P, T]) -> Callable[P, T]:
 
 def _client(registry: Registry, target: Target, service: str) -> RolloutClient:
     # Import here, so that `--help` does not load pydantic.
-    from ssgovern.capabilities.rollouts.commands.following import RolloutClient
+    from ssgovern.capabilities.rollouts.commands.progress import RolloutClient
 
     return RolloutClient(registry, target, service)
 
@@ -115,13 +115,13 @@ async def _report(
     approval_s: int | None = None,
 ) -> int:
     from ssgovern.capabilities.rollouts import wording
-    from ssgovern.capabilities.rollouts.commands import following
+    from ssgovern.capabilities.rollouts.commands import progress
 
     if wait or script:
         try:
-            return await following.follow(client, target, found, script, _deadline_s(approval_s))
+            return await progress.follow(client, target, found, script, _deadline_s(approval_s))
         except asyncio.CancelledError:
-            following.note(
+            progress.note(
                 f"the rollout continues. To roll it back: ss-govern rollout abort {found.service}"
                 + place_options(found.namespace, found.group)
             )
@@ -182,7 +182,7 @@ async def _report(
 @click.option(
     "--ignore",
     multiple=True,
-    type=click.Choice(get_args(SignName)),
+    type=click.Choice(get_args(SignalName)),
     help="Do not roll back for this difference, because the release intends it. Can be repeated.",
 )
 @click.option(
@@ -234,7 +234,7 @@ async def start(
     same command again.
     """
     from ssgovern.capabilities.rollouts import wording
-    from ssgovern.capabilities.rollouts.commands.following import finish_last, note, until_started
+    from ssgovern.capabilities.rollouts.commands.progress import finish_last, note, until_started
 
     plan = {name: each for name, each in given.items() if each not in (None, ())}
     if ("to" in plan) == ("config" in plan):
@@ -288,7 +288,7 @@ async def _put_on_trial(
     Wait for an approval until `deadline_s`, or not at all if that is None.
     """
     from ssgovern.capabilities.configuration.commands.waiting import wait_for_approval
-    from ssgovern.capabilities.rollouts.commands.following import note
+    from ssgovern.capabilities.rollouts.commands.progress import note
     from ssgovern.capabilities.rollouts.model import AWAITING_ROLLOUT
 
     items, group = registry.configuration, target.group_name
@@ -325,7 +325,7 @@ async def status(
     target: Target, /, service: str, wait: bool, script: str, approval_s: int | None
 ) -> int:
     """Show a rollout's state, call counts and events. Without SERVICE, list recent rollouts."""
-    from ssgovern.capabilities.rollouts.commands import following
+    from ssgovern.capabilities.rollouts.commands import progress
 
     if not service and (wait or script):
         raise click.UsageError("name the service to wait for")
@@ -335,14 +335,14 @@ async def status(
         client = _client(registry, target, service)
         if not service:
             found = await client.listed("recent")
-            await following.show_list(target, registry, found, "no rollout in the last day")
+            await progress.show_list(target, registry, found, "no rollout in the last day")
         elif wait or script:
             newest = await client.rollout("newest")
             return await _report(
                 client, target, newest, wait=True, script=script, approval_s=approval_s
             )
         else:
-            following.show(target, await client.rollout("newest"))
+            progress.show(target, await client.rollout("newest"))
     return EXIT_OK
 
 
@@ -350,11 +350,11 @@ async def status(
 @client_command
 async def list_recent(target: Target) -> None:
     """List the newest rollout of each service that had one in the last day."""
-    from ssgovern.capabilities.rollouts.commands import following
+    from ssgovern.capabilities.rollouts.commands import progress
 
     async with connected(target) as registry:
         found = await _client(registry, target, "").listed("recent")
-        await following.show_list(target, registry, found, "no rollout in the last day")
+        await progress.show_list(target, registry, found, "no rollout in the last day")
 
 
 @rollout.command()
@@ -362,12 +362,12 @@ async def list_recent(target: Target) -> None:
 @client_command
 async def history(target: Target, /, service: str) -> None:
     """List a service's last rollouts, and why they ended."""
-    from ssgovern.capabilities.rollouts.commands import following
+    from ssgovern.capabilities.rollouts.commands import progress
 
     async with connected(target) as registry:
         target = await for_reading(target, registry, service)
         found = await _client(registry, target, service).listed("history")
-        await following.show_list(target, registry, found, f"{service} has had no rollout")
+        await progress.show_list(target, registry, found, f"{service} has had no rollout")
 
 
 async def _steer(

@@ -9,10 +9,9 @@ from markupsafe import Markup
 from starlette.responses import Response
 
 from ssgovern.bilingual import Text
-from ssgovern.capabilities.rollouts import bodies, wording
+from ssgovern.capabilities.rollouts import bodies, summary, wording
 from ssgovern.capabilities.rollouts.console import charts, deployments
 from ssgovern.capabilities.rollouts.http import operations_for
-from ssgovern.capabilities.rollouts.judging import verdicts
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.model import ALL, AWAITING_ROLLOUT, Rollout
 from ssgovern.capabilities.rollouts.step_parser import read_steps
@@ -169,7 +168,7 @@ async def _panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
     values = rollout, wording, call.renderer.language, rights
     if is_past:
         return call.renderer.piece("rollout_kept_out", *values)
-    return call.renderer.piece("rollout_panel", *values, verdicts)
+    return call.renderer.piece("rollout_panel", *values, summary)
 
 
 async def _history(site: Site, call: ConsoleCall) -> View:

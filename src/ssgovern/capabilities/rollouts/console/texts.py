@@ -80,8 +80,8 @@ TEXTS = {
     ),
     "rollouts_ignore": Text("Expected changes", "预期内的变化"),
     "rollouts_ignore_help": Text(
-        "Signs that this release changes on purpose, which then cause no rollback.",
-        "本次发布有意改变的迹象，它们不会导致回滚。",
+        "Signals that this release changes on purpose, which then cause no rollback.",
+        "本次发布有意改变的信号，它们不会导致回滚。",
     ),
     "rollouts_sticky": Text("Sticky key", "分流键"),
     "rollouts_sticky_help": Text(

@@ -18,8 +18,8 @@ from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComp
 from ssgovern.capabilities.rollouts.deployments.ledger import DeploymentLedger
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
-from ssgovern.capabilities.rollouts.observing import Observer, Roster, in_time
-from ssgovern.capabilities.rollouts.starting import instances_of
+from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time
+from ssgovern.capabilities.rollouts.preflight import instances_of
 from ssgovern.capabilities.rollouts.states.transitions import aligned
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import judge, signs
+from ssgovern.capabilities.rollouts.judging import judge, signals
 from ssgovern.capabilities.rollouts.judging.intervals import (
     SLOW_WHILE_COLD,
     Circumstances,
@@ -18,7 +18,13 @@ from ssgovern.capabilities.rollouts.judging.intervals import (
     slower_than,
     traded,
 )
-from ssgovern.capabilities.rollouts.judging.signs import Comparison, Floors, Side, Sign, SignName
+from ssgovern.capabilities.rollouts.judging.signals import (
+    Comparison,
+    Floors,
+    Side,
+    Signal,
+    SignalName,
+)
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, CallSum, Tally
 
 _INTERVALS_MAX = limits.ROLLOUT_BASELINE_MS // limits.ROLLOUT_INTERVAL_MS
@@ -26,15 +32,15 @@ _INTERVALS_MIN = 6
 """A shorter time between calls of the new version is only a gap in its small share."""
 _CALLS_MIN = 20
 _FLOORS = {"failing": 0.05, "slow": 0.2}
-"""The share of all calls that is gross harm. For the other signs, it is half."""
-_SIGNS: dict[SignName, Sign] = {
+"""The share of all calls that is gross harm. For the other signals, it is half."""
+_SIGNALS: dict[SignalName, Signal] = {
     each.name: each._replace(
         floors=Floors(baseline=_FLOORS.get(each.name, 0.5)),
-        below_floor=signs.FADING,
+        below_floor=signals.FADING,
         grave_calls=0,
         is_per_instance=False,
     )
-    for each in signs.SIGNS
+    for each in signals.SIGNALS
     if each.name != "ejected"
 }
 _DOUBT = 3.0
@@ -74,7 +80,8 @@ def _since_breakdown(intervals: list[Interval]) -> list[Interval]:
     for length in (2, 6, 18):
         earlier, last = frozen(intervals[:-length]), _sum(intervals[-length:])
         if min(earlier.before.calls, last.calls) >= _CALLS_MIN and any(
-            signs.mean(_evidence(earlier, each, last, length)) >= _DOUBT for each in _SIGNS.values()
+            signals.mean(_evidence(earlier, each, last, length)) >= _DOUBT
+            for each in _SIGNALS.values()
         ):
             return intervals[-length:]
     return intervals
@@ -124,14 +131,14 @@ def add(baseline: Baseline, interval: Interval, ignored: Collection[str]) -> Non
     if not baseline.scores:
         baseline.harmed, baseline.harmed_intervals = CallSum(), 0
     whole = CallSum.of(interval.of_both())
-    for name, sign in _SIGNS.items():
-        evidence = [signs.FADING] * len(signs.GUESSES)
-        if name not in ignored and _hits_both(baseline, sign, interval, whole):
-            evidence = _evidence(baseline, sign, whole, 1)
-        scores = signs.scored(baseline.scores.pop(name, signs.NO_EVIDENCE), evidence)
+    for name, signal in _SIGNALS.items():
+        evidence = [signals.FADING] * len(signals.GUESSES)
+        if name not in ignored and _hits_both(baseline, signal, interval, whole):
+            evidence = _evidence(baseline, signal, whole, 1)
+        scores = signals.scored(baseline.scores.pop(name, signals.NO_EVIDENCE), evidence)
         if max(scores) > 1:
             baseline.scores[name] = scores
-        if signs.mean(scores) >= signs.STRIKE:
+        if signals.mean(scores) >= signals.STRIKE:
             baseline.harm = baseline.harm or name
     if baseline.scores:
         _add_harmed(baseline, whole)
@@ -139,16 +146,16 @@ def add(baseline: Baseline, interval: Interval, ignored: Collection[str]) -> Non
 
 def is_in_doubt(baseline: Baseline) -> bool:
     """Whether the last intervals look like harm to both versions."""
-    return any(signs.mean(each) >= _DOUBT for each in baseline.scores.values())
+    return any(signals.mean(each) >= _DOUBT for each in baseline.scores.values())
 
 
 def add_withdrawn(baseline: Baseline, interval: Interval) -> bool:
     """Add an interval after `harm` was set; return whether the service has recovered."""
     assert baseline.harm is not None, "only a harmed service can recover"
     baseline.through_ms = interval.start_ms + limits.ROLLOUT_INTERVAL_MS
-    sign, whole = _SIGNS[baseline.harm], CallSum.of(interval.of_both())
+    signal, whole = _SIGNALS[baseline.harm], CallSum.of(interval.of_both())
     normal, harmful, now = (
-        _share(_side(baseline, sign, each)) for each in (baseline.before, baseline.harmed, whole)
+        _share(_side(baseline, signal, each)) for each in (baseline.before, baseline.harmed, whole)
     )
     if now > normal + (harmful - normal) / 4:
         baseline.well_from_ms = baseline.well_calls = 0
@@ -166,35 +173,35 @@ def _add_harmed(baseline: Baseline, whole: CallSum) -> None:
     baseline.harmed_intervals += 1
 
 
-def _evidence(baseline: Baseline, sign: Sign, now: CallSum, intervals: int) -> signs.Evidence:
+def _evidence(baseline: Baseline, signal: Signal, now: CallSum, intervals: int) -> signals.Evidence:
     expected = intervals * baseline.before.calls / baseline.intervals
-    is_excused = sign.name == "slow" and now.calls > _BUSIER * expected
-    if is_excused or (sign.name in signs.COUNTED and not baseline.has_signs):
-        return [signs.FADING] * len(signs.GUESSES)
+    is_excused = signal.name == "slow" and now.calls > _BUSIER * expected
+    if is_excused or (signal.name in signals.COUNTED and not baseline.has_signs):
+        return [signals.FADING] * len(signals.GUESSES)
     seen = Comparison(
-        _side(baseline, sign, now),
-        _side(baseline, sign, baseline.before),
+        _side(baseline, signal, now),
+        _side(baseline, signal, baseline.before),
         is_baseline=True,
         expected=expected,
-        traded=traded(sign, now, baseline.before),
+        traded=traded(signal, now, baseline.before),
     )
-    return sign.test(sign, seen) or signs.NO_EVIDENCE
+    return signal.test(signal, seen) or signals.NO_EVIDENCE
 
 
-def _hits_both(baseline: Baseline, sign: Sign, interval: Interval, whole: CallSum) -> bool:
+def _hits_both(baseline: Baseline, signal: Signal, interval: Interval, whole: CallSum) -> bool:
     """Whether neither version is spared. Otherwise the comparison side by side decides."""
 
     def is_hit(calls: Calls) -> bool:
-        side = _side(baseline, sign, CallSum.of(calls))
+        side = _side(baseline, signal, CallSum.of(calls))
         return not side.calls or _share(side) >= share / 2
 
-    share = _share(_side(baseline, sign, whole))
+    share = _share(_side(baseline, signal, whole))
     return share > 0 and is_hit(interval.new) and is_hit(interval.old)
 
 
-def _side(baseline: Baseline, sign: Sign, calls: CallSum) -> Side:
-    if sign.name != "slow":
-        return Side(calls.calls, 1, calls.bad(sign.name))
+def _side(baseline: Baseline, signal: Signal, calls: CallSum) -> Side:
+    if signal.name != "slow":
+        return Side(calls.calls, 1, calls.bad(signal.name))
     slow = slower_than(SLOW_WHILE_COLD.limit_ms(baseline.before), calls.latencies)
     return Side(max(calls.timed, slow), 1, slow)
 

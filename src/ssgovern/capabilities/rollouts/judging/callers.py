@@ -14,14 +14,14 @@ from typing import NamedTuple
 from pydantic import Field
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import signs
+from ssgovern.capabilities.rollouts.judging import signals
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum, Record
 
 _TOLERATED, _GUESSES = 0.02, (0.03, 0.08, 0.2, 0.5)
 """Shares of a caller's sound calls: those that may fail too, and those that a release may break."""
 _EVIDENCE_MAX = 10.0
 """So harm must show in three intervals."""
-_SCORE_MAX = 10 * signs.STRIKE
+_SCORE_MAX = 10 * signals.STRIKE
 _DOUBT = 3.0
 _SPELL_INTERVALS = 3
 _CALLS_MIN = 20
@@ -82,12 +82,12 @@ class WatchedCaller:
     @property
     def is_in_doubt(self) -> bool:
         """Whether its last intervals look worse than its baseline."""
-        return bool(self.scores) and signs.mean(self.scores) >= _DOUBT
+        return bool(self.scores) and signals.mean(self.scores) >= _DOUBT
 
     @property
     def is_worse(self) -> bool:
         """Whether it clearly fails more calls than in its baseline."""
-        return bool(self.scores) and signs.mean(self.scores) >= signs.STRIKE
+        return bool(self.scores) and signals.mean(self.scores) >= signals.STRIKE
 
     @property
     def was_well(self) -> bool:
@@ -123,7 +123,9 @@ def frozen(history: Sequence[CallerInterval]) -> CallerWatch:
         if _sum(spells).total < _CALLS_MIN:
             continue
         median = sorted(map(_share, spells))[(len(spells) - 1) // 2]
-        bursts = [each for each in spells if signs.mean(_evidence(each, median)) >= signs.STRIKE]
+        bursts = [
+            each for each in spells if signals.mean(_evidence(each, median)) >= signals.STRIKE
+        ]
         watch.callers[name] = WatchedCaller(
             usual=_share(_sum(each for each in spells if each not in bursts)),
             version=max((each.total, version) for version, each in newest_first[0].items())[1],
@@ -176,7 +178,7 @@ def _add_calls(caller: WatchedCaller, start_ms: int, calls: Calls) -> None:
         caller.worse_from_ms = caller.calls = caller.failed = caller.relief_from_ms = 0
         caller.relief = 0
     evidence = [min(each, _EVIDENCE_MAX) for each in _evidence(calls, caller.normal)]
-    scores = signs.scored(caller.scores or signs.NO_EVIDENCE, evidence)
+    scores = signals.scored(caller.scores or signals.NO_EVIDENCE, evidence)
     if max(scores) <= 1:
         caller.scores, caller.well_calls = [], caller.well_calls + calls.total
         return
@@ -203,7 +205,7 @@ def _counted(caller: WatchedCaller, by_version: Mapping[str, Calls]) -> Calls:
     return whole if caller.has_deployed else old
 
 
-def _evidence(calls: Calls, usual: float) -> signs.Evidence:
+def _evidence(calls: Calls, usual: float) -> signals.Evidence:
     """Return likelihood ratios. A release adds to a caller's failures, whatever their number."""
     sound, good = (1 - usual) * (1 - _TOLERATED), calls.total - calls.failed
     logarithms = (

@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import baseline, judge, routes, warming
+from ssgovern.capabilities.rollouts.judging import baseline, judge, routes, warm_up
 from ssgovern.capabilities.rollouts.judging.intervals import (
     WARM_UP_CALLS,
     Circumstances,
     Interval,
     Strike,
 )
-from ssgovern.capabilities.rollouts.judging.signs import SignName
+from ssgovern.capabilities.rollouts.judging.signals import SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, Tally
 from ssgovern.capabilities.rollouts.model import (
     ALARM_WAIT,
@@ -114,15 +114,15 @@ def has_struck(rollout: Rollout, seen: Seen) -> bool:
         if rollout.until_ms - now_ms <= limits.ROLLOUT_LEASE_MS - limits.ROLLOUT_RENEWAL_MS:
             rollout.until_ms = now_ms + limits.ROLLOUT_LEASE_MS
         strike, tally = _judged(rollout, seen, seen.counts)
-    sign = None if strike is None else strike.sign
-    cause: Cause = "" if sign is None else "slow" if sign == "slow" else "failing"
+    signal = None if strike is None else strike.signal
+    cause: Cause = "" if signal is None else "slow" if signal == "slow" else "failing"
     # A loss that hits the old version too, as a failed machine room does, blames neither.
     if not cause and seen.new < rollout.needed and seen.old >= _old_needed(rollout):
         cause = "instances-lost"
     if not cause:
         return False
     rollout.strikes += 1
-    rollout.tally, rollout.stuck = tally, tally.waiting if sign == "silent" else 0
+    rollout.tally, rollout.stuck = tally, tally.waiting if signal == "silent" else 0
     if rollout.strikes >= _STRIKES_MAX:
         decide(rollout, "reverting", now_ms, cause)
     elif rollout.is_alone:
@@ -135,7 +135,7 @@ def has_struck(rollout: Rollout, seen: Seen) -> bool:
             rollout.step = shares[-1] if shares else rollout.step
         withdraw(rollout, now_ms, cause)
     event = rollout.events[-1]
-    event.sign = sign or ""
+    event.sign = signal or ""
     if strike is not None and strike.route:
         route = tally.routes[strike.route]
         event.route = route.name
@@ -230,14 +230,14 @@ def _circumstances(rollout: Rollout) -> Circumstances:
     )
 
 
-def _excused(rollout: Rollout, tally: Tally, end_ms: int) -> list[SignName]:
-    """Return the signs that an interval cannot hold against the new version."""
+def _excused(rollout: Rollout, tally: Tally, end_ms: int) -> list[SignalName]:
+    """Return the signals that an interval cannot hold against the new version."""
     if not rollout.percent:
         # A worker takes jobs while a person is asked, although it has no share yet.
         if rollout.is_worker and rollout.state == "held":
             return ["silent"]
         return ["silent", "ejected", "dependencies", "error-logs"]
-    excused: list[SignName] = []
+    excused: list[SignalName] = []
     is_early = rollout.shifted_ms < end_ms <= rollout.shifted_ms + 500 * rollout.plan.step_s
     if is_early or tally.warming_calls < min(_FIRST_CALLS, rollout.plan.calls / 2):
         # Instances that have just started are slow.
@@ -257,7 +257,7 @@ def has_harmed_both(rollout: Rollout, seen: Seen) -> bool:
     for interval in _complete(seen, whole.through_ms):
         excused = _excused(rollout, rollout.tally, interval.start_ms + limits.ROLLOUT_INTERVAL_MS)
         is_warming = rollout.percent == ALL and rollout.tally.warming_share
-        if is_warming and warming.excuses(rollout.tally, warming.TOTALS, _circumstances(rollout)):
+        if is_warming and warm_up.excuses(rollout.tally, warm_up.TOTALS, _circumstances(rollout)):
             excused.append("slow")
         baseline.add(whole, interval, [*rollout.plan.ignore, *excused])
         if whole.harm:
@@ -282,8 +282,8 @@ def has_harmed_reader(rollout: Rollout, seen: Seen) -> bool:
     harmed = [(name, each.harm) for name, each in seen.readers.items() if each.harm]
     if not harmed:
         return False
-    reader, sign = min(harmed)
-    cause: Cause = "slow" if sign == "slow" else "failing"
+    reader, signal = min(harmed)
+    cause: Cause = "slow" if signal == "slow" else "failing"
     rollout.strikes += 1
     if rollout.strikes >= _STRIKES_MAX:
         decide(rollout, "reverting", seen.now_ms, cause)
@@ -291,7 +291,7 @@ def has_harmed_reader(rollout: Rollout, seen: Seen) -> bool:
         withdraw(rollout, seen.now_ms, cause)
     # Somebody who may see this rollout may have no right to the reader's figures.
     event = rollout.events[-1]
-    event.sign, event.reader, event.new, event.old = sign, reader, None, None
+    event.sign, event.reader, event.new, event.old = signal, reader, None, None
     return True
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
-from ssgovern.capabilities.rollouts.judging.signs import Sign, SignName
+from ssgovern.capabilities.rollouts.judging.signals import Signal, SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum, Tally
 
 WARM_UP_CALLS = 500
@@ -48,7 +48,7 @@ class Circumstances(NamedTuple):
     new_instances: int = 1
     old_instances: int = 1
     ignored: Collection[str] = ()
-    """The signs that are turned off or excused."""
+    """The signals that are turned off or excused."""
     share: float = 0.0
     """The share of the calls that the rule gives to the new version, from 0 to 1."""
     is_drawn: bool = False
@@ -76,7 +76,7 @@ class Circumstances(NamedTuple):
 class Strike(NamedTuple):
     """Why the new version must lose its traffic."""
 
-    sign: SignName
+    signal: SignalName
     route: str = ""
     """The key of the route that decided, if one did."""
 
@@ -101,9 +101,9 @@ def slower_than(limit_ms: float, latencies: Mapping[float, int]) -> int:
     return sum(count for took_ms, count in latencies.items() if took_ms > limit_ms)
 
 
-def traded(sign: Sign, new: CallSum, old: CallSum) -> float:
+def traded(signal: Signal, new: CallSum, old: CallSum) -> float:
     """Return the share of its calls for which the old version has a worse outcome instead."""
-    if not (sign.better_than and new.calls and old.calls):
+    if not (signal.better_than and new.calls and old.calls):
         return 0.0
-    new_share, old_share = (sum(map(e.bad, sign.better_than)) / e.calls for e in (new, old))
+    new_share, old_share = (sum(map(e.bad, signal.better_than)) / e.calls for e in (new, old))
     return max(0.0, old_share - new_share)

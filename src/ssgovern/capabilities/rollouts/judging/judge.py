@@ -1,7 +1,7 @@
 """Adds intervals to a tally, and decides whether they speak against the new version. Pure.
 
-Every sign is tested on the totals, and every outcome also on each route (`routes`). A score is the
-product of a test's evidence over the intervals, and restarts from 1 (a CUSUM).
+Every signal is tested on the totals, and every outcome also on each route (`routes`). A score is
+the product of a test's evidence over the intervals, and restarts from 1 (a CUSUM).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import math
 from collections.abc import Collection
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import routes, signs, warming
+from ssgovern.capabilities.rollouts.judging import routes, signals, warm_up
 from ssgovern.capabilities.rollouts.judging.intervals import (
     DOUBTFUL_SHARE,
     SLOW,
@@ -23,19 +23,19 @@ from ssgovern.capabilities.rollouts.judging.intervals import (
     slower_than,
     traded,
 )
-from ssgovern.capabilities.rollouts.judging.signs import Comparison, Side, Sign, SignName
+from ssgovern.capabilities.rollouts.judging.signals import Comparison, Side, Signal, SignalName
 from ssgovern.capabilities.rollouts.judging.tally import CallSum, Tally
 
 _LATENCY_CALLS_MIN = 20
 """The old version has no p95 with fewer calls."""
 _WORKER_CALLS = 100
-"""Without jobs to compare, an instance's errors in an interval are measured as if in so many."""
+"""An error rate needs calls, so a worker without jobs counts as this many in each interval."""
 _MISSED_CALLS = 8.0
-"""The calls that must be overdue for a silence. Chance leaves so many out once in 3,000 times."""
+"""A version is silent if this many expected calls are missing. By chance, that is 1 in 3,000."""
 _CHECKS_MAX = 6
 """The calls of an instance in an interval that may all be health checks."""
 _ENDED_WEIGHT = 4
-"""Each of those makes up for this many overdue calls, since it may have been a real one."""
+"""A completed call cancels this many missing ones, because it may not be a health check."""
 _SILENCE_MS_MIN = 2 * limits.ROLLOUT_INTERVAL_MS
 
 
@@ -46,42 +46,44 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> Strike | None
         _add_to_baseline(tally, interval, given)
         return None
     _add_to_totals(tally, interval, given)
-    warming.note_instances(tally, given.new_instances)
+    warm_up.note_instances(tally, given.new_instances)
     unknown = routes.add(tally, interval, given)
     usual = _usual(tally)
     new, old = _compared(tally, interval, usual, unknown, given)
-    skipped = {*given.ignored, *(() if _has_signs(tally, interval) else signs.COUNTED)}
+    skipped = {*given.ignored, *(() if _has_signs(tally, interval) else signals.COUNTED)}
     skipped |= {"ejected"} if tally.is_ejection_shared else set()
     expected = _expected(tally, interval, usual, given)
-    for sign in signs.SIGNS:
+    for signal in signals.SIGNALS:
         # Without an event, only a score that has risen can change.
-        if sign.name in skipped or not (new.bad(sign.name) or max(tally.scores_of(sign.name)) > 1):
+        if signal.name in skipped or not (
+            new.bad(signal.name) or max(tally.scores_of(signal.name)) > 1
+        ):
             continue
-        seen = _comparison(tally, sign, new, old, given)._replace(expected=expected)
-        if (evidence := sign.test(sign, seen)) is None:
+        seen = _comparison(tally, signal, new, old, given)._replace(expected=expected)
+        if (evidence := signal.test(signal, seen)) is None:
             continue
-        scores = signs.scored(tally.scores_of(sign.name), evidence)
-        tally.set_scores(sign.name, scores)
+        scores = signals.scored(tally.scores_of(signal.name), evidence)
+        tally.set_scores(signal.name, scores)
         if max(evidence) > 1:
             tally.calm_calls = 0
-        if signs.mean(scores) < signs.STRIKE:
+        if signals.mean(scores) < signals.STRIKE:
             continue
-        route = routes.to_blame(tally, sign.name)
-        if sign.name != "slow" or not warming.excuses(tally, route or warming.TOTALS, given):
-            return Strike(sign.name, route)
-        tally.set_scores(sign.name, signs.kept_below(scores, signs.STRIKE))
+        route = routes.to_blame(tally, signal.name)
+        if signal.name != "slow" or not warm_up.excuses(tally, route or warm_up.TOTALS, given):
+            return Strike(signal.name, route)
+        tally.set_scores(signal.name, signals.kept_below(scores, signals.STRIKE))
     if _is_silent(tally, interval, usual, given, expected):
         return Strike("silent")
     return routes.strike(tally, given)
 
 
-def is_calm(tally: Tally, enough: int, but_for: Collection[SignName] = ()) -> bool:
+def is_calm(tally: Tally, enough: int, but_for: Collection[SignalName] = ()) -> bool:
     """Whether the totals hold little evidence against the new version, or none in `enough` calls.
 
     A score does not fall while neither version has a bad event.
     """
-    scores = (tally.scores_of(each.name) for each in signs.SIGNS if each.name not in but_for)
-    return tally.calm_calls >= enough or all(signs.mean(each) < signs.CALM for each in scores)
+    scores = (tally.scores_of(each.name) for each in signals.SIGNALS if each.name not in but_for)
+    return tally.calm_calls >= enough or all(signals.mean(each) < signals.CALM for each in scores)
 
 
 def is_idle(tally: Tally) -> bool:
@@ -95,13 +97,13 @@ def is_idle(tally: Tally) -> bool:
 def looks_worse(tally: Tally, given: Circumstances, enough: int) -> bool:
     """Whether fewer than `enough` calls speak against the new version, but prove nothing."""
     usual, given = _usual(tally), given._replace(is_worker=False)
-    for sign in signs.SIGNS:
-        seen = _comparison(tally, sign, tally.new, usual, given)
+    for signal in signals.SIGNALS:
+        seen = _comparison(tally, signal, tally.new, usual, given)
         new, old = seen.new, seen.old
-        if sign.name in ("slow", "ejected", *given.ignored) or not (new.calls and old.calls):
+        if signal.name in ("slow", "ejected", *given.ignored) or not (new.calls and old.calls):
             continue
         is_many = new.calls < enough and new.bad >= DOUBTFUL_SHARE * new.calls
-        if is_many and new.bad > sign.tolerated * sign.odds(new, old) * old.bad:
+        if is_many and new.bad > signal.tolerated * signal.odds(new, old) * old.bad:
             return True
     return False
 
@@ -176,7 +178,7 @@ def _compared(
     new, old = CallSum.of(interval.new), usual if is_baseline else CallSum.of(interval.old)
     if tally.old.timed >= _LATENCY_CALLS_MIN:
         slow = slower_than(SLOW.limit_ms(tally.old), new.latencies)
-        warming.add(tally, warming.TOTALS, new.timed, slow)
+        warm_up.add(tally, warm_up.TOTALS, new.timed, slow)
     if usual.timed >= _LATENCY_CALLS_MIN and "slow" not in given.ignored:
         limit_ms = (SLOW_WHILE_COLD if given.is_cold(tally) else SLOW).limit_ms(usual)
         new.slow, old.slow = (slower_than(limit_ms, each.latencies) for each in (new, old))
@@ -186,10 +188,10 @@ def _compared(
         new.slow = max(0, new.slow - slower_than(limit_ms, unknown.new.latencies))
     if unknown.new.total:
         may_be_lost = is_baseline or tally.has_more_routes or routes.missing(tally)
-        for sign in ("3xx",) if may_be_lost else ("3xx", "4xx"):
-            new.signs[sign] = max(0, new.bad(sign) - unknown.new.count(sign))
+        for signal in ("3xx",) if may_be_lost else ("3xx", "4xx"):
+            new.signs[signal] = max(0, new.bad(signal) - unknown.new.count(signal))
             if not is_baseline:
-                old.signs[sign] = max(0, old.bad(sign) - unknown.old.count(sign))
+                old.signs[signal] = max(0, old.bad(signal) - unknown.old.count(signal))
     return new, old
 
 
@@ -202,15 +204,15 @@ def _has_signs(tally: Tally, interval: Interval) -> bool:
 
 
 def _comparison(
-    tally: Tally, sign: Sign, new: CallSum, old: CallSum, given: Circumstances
+    tally: Tally, signal: Signal, new: CallSum, old: CallSum, given: Circumstances
 ) -> Comparison:
     def side(calls: CallSum, instances: int) -> Side:
-        bad, total = calls.bad(sign.name), calls.calls
-        if sign.name == "slow":
+        bad, total = calls.bad(signal.name), calls.calls
+        if signal.name == "slow":
             total = max(calls.timed, bad)
-        elif given.is_worker and not sign.is_outcome and not (new.calls and old.calls):
+        elif given.is_worker and not signal.is_outcome and not (new.calls and old.calls):
             total = _WORKER_CALLS * instances
-        elif sign.name == "dependencies":
+        elif signal.name == "dependencies":
             # Spans may be a sample, and then show the dependencies of the sampled calls only.
             total = calls.traced or total
         return Side(total, instances, bad)
@@ -221,7 +223,7 @@ def _comparison(
         side(old, old_instances),
         is_baseline=bool(tally.baseline_until_ms),
         was_side_by_side=given.was_side_by_side,
-        traded=traded(sign, new, old),
+        traded=traded(signal, new, old),
     )
 
 
@@ -240,7 +242,7 @@ def _is_silent(
 ) -> bool:
     """Whether calls are sent to the new version and none ends, while the old version's did."""
     ended = interval.new.total
-    # A scanner that has left takes its calls with it.
+    # Do not expect the calls that got 4xx, because they may be from a scanner that has stopped.
     expected *= usual.served / (usual.calls or 1)
     is_stuck = given.stuck and not (tally.new.calls or usual.calls)
     tally.waiting = waiting = given.stuck if is_stuck else interval.new.count("waiting")

@@ -14,7 +14,7 @@ import math
 from collections.abc import Collection, Iterator, Mapping
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import signs, warming
+from ssgovern.capabilities.rollouts.judging import signals, warm_up
 from ssgovern.capabilities.rollouts.judging.intervals import (
     SLOW_ON_ROUTE,
     SLOW_WHILE_COLD,
@@ -25,7 +25,7 @@ from ssgovern.capabilities.rollouts.judging.intervals import (
     slower_than,
     traded,
 )
-from ssgovern.capabilities.rollouts.judging.signs import Sign, SignName
+from ssgovern.capabilities.rollouts.judging.signals import Signal, SignalName
 from ssgovern.capabilities.rollouts.judging.tally import (
     UNKNOWN_ROUTES,
     Calls,
@@ -35,7 +35,7 @@ from ssgovern.capabilities.rollouts.judging.tally import (
 )
 
 _TOLERATED = 2.0
-"""A route tolerates this many times what the sign tolerates in the totals."""
+"""A route tolerates this many times what the signal tolerates in the totals."""
 _ODDS_MIN, _UNKNOWN_ODDS_MIN = 0.05, 0.001
 """Rarer bad outcomes on a route are left to the totals. The second is for `UNKNOWN_ROUTES`."""
 _LATENCY_CALLS_MIN = 5
@@ -75,44 +75,46 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> RouteCalls:
         route.new.add(calls.new._replace(latencies={}))
         if key in limits_ms:
             slow = slower_than(SLOW_ON_ROUTE.limit_ms(route.old), now.latencies)
-            warming.add(tally, key, now.timed, slow)
+            warm_up.add(tally, key, now.timed, slow)
         if key in limits_ms and "slow" not in given.ignored:
             now.slow = slower_than(limits_ms[key], now.latencies)
             route.new.slow += now.slow
-        for sign in signs.OUTCOMES:
-            if sign.name not in given.ignored and (now.bad(sign.name) or sign.name in route.scores):
-                odds = _odds(sign, key, route, outage.get(sign.name, 0.0), given)
-                _score(tally, route, sign, now, odds)
+        for signal in signals.OUTCOMES:
+            if signal.name not in given.ignored and (
+                now.bad(signal.name) or signal.name in route.scores
+            ):
+                odds = _odds(signal, key, route, outage.get(signal.name, 0.0), given)
+                _score(tally, route, signal, now, odds)
     return unknown
 
 
 def strike(tally: Tally, given: Circumstances) -> Strike | None:
-    """Return the sign and the route by which the new version must lose its traffic."""
+    """Return the signal and the route by which the new version must lose its traffic."""
     # Each route is one more chance of a false strike, so the score needed grows with their number.
-    needed = signs.STRIKE * max(1, len(tally.routes) - 1)
-    for key, sign, score in sorted(_scores(tally), key=lambda each: -each[2]):
-        if score >= needed and sign == "slow" and warming.excuses(tally, key, given):
+    needed = signals.STRIKE * max(1, len(tally.routes) - 1)
+    for key, signal, score in sorted(_scores(tally), key=lambda each: -each[2]):
+        if score >= needed and signal == "slow" and warm_up.excuses(tally, key, given):
             scores = tally.routes[key].scores
-            scores[sign] = signs.kept_below(scores[sign], needed)
+            scores[signal] = signals.kept_below(scores[signal], needed)
         elif score >= needed and (blamed := key or next(iter(missing(tally)), "")):
-            return Strike(sign, blamed)
+            return Strike(signal, blamed)
     return None
 
 
-def to_blame(tally: Tally, sign: SignName) -> str:
+def to_blame(tally: Tally, signal: SignalName) -> str:
     """Return the route that has caused most of a strike in the totals, if there is one."""
-    for key, its_sign, score in _scores(tally):
-        is_most = 2 * tally.routes[key].new.bad(sign) > tally.new.bad(sign)
-        if key and its_sign == sign and score >= signs.CALM and is_most:
+    for key, its_signal, score in _scores(tally):
+        is_most = 2 * tally.routes[key].new.bad(signal) > tally.new.bad(signal)
+        if key and its_signal == signal and score >= signals.CALM and is_most:
             return key
     return ""
 
 
-def in_doubt(tally: Tally, enough: int, but_for: Collection[SignName] = ()) -> str:
+def in_doubt(tally: Tally, enough: int, but_for: Collection[SignalName] = ()) -> str:
     """Return a route whose few calls speak against the new version, and may soon decide."""
-    for key, sign, score in _scores(tally):
+    for key, signal, score in _scores(tally):
         since = tally.warming_calls - tally.routes[key].risen_at
-        if score >= signs.CALM and since < _DOUBT_STEPS * enough and sign not in but_for:
+        if score >= signals.CALM and since < _DOUBT_STEPS * enough and signal not in but_for:
             unseen = (k for k, each in tally.routes.items() if each.due >= 1 and not each.new.calls)
             if blamed := key or next(unseen, ""):
                 return blamed
@@ -133,11 +135,11 @@ def missing(tally: Tally) -> list[str]:
     return sorted((key for key in lacking if lacking[key] >= clearly), key=lambda k: -lacking[k])
 
 
-def _scores(tally: Tally) -> Iterator[tuple[str, SignName, float]]:
+def _scores(tally: Tally) -> Iterator[tuple[str, SignalName, float]]:
     for key, route in tally.routes.items():
-        for sign in signs.OUTCOMES if route.scores else ():
-            if sign.name in route.scores:
-                yield key, sign.name, signs.mean(route.scores[sign.name])
+        for signal in signals.OUTCOMES if route.scores else ():
+            if signal.name in route.scores:
+                yield key, signal.name, signals.mean(route.scores[signal.name])
 
 
 # --- counting ------------------------------------------------------------------------------
@@ -179,8 +181,8 @@ def _add_old(route: RouteSum, calls: Calls) -> None:
 def _add_old_calls(
     tally: Tally, rows: Mapping[str, RouteCalls], limits_ms: Mapping[str, float], ratio: float
 ) -> dict[str, float]:
-    """Add the old version's calls. Return, by sign, its share of bad calls beyond the usual."""
-    beyond, total = {each.name: 0.0 for each in signs.OUTCOMES}, 0
+    """Add the old version's calls. Return, by signal, its share of bad calls beyond the usual."""
+    beyond, total = {each.name: 0.0 for each in signals.OUTCOMES}, 0
     for key, calls in rows.items():
         if not calls.old.total:
             continue
@@ -188,17 +190,17 @@ def _add_old_calls(
         if key in limits_ms and (slow := slower_than(limits_ms[key], now.latencies)):
             now.slow, route.old.slow = slow, route.old.slow + slow
         _add_old(route, calls.old)
-        for sign in beyond:
-            bad = now.bad(sign)
+        for signal in beyond:
+            bad = now.bad(signal)
             if key:
-                beyond[sign] += bad - now.calls * route.old.bad(sign) / route.old.calls
-            if bad or sign in route.lately:
-                lately = round(max(bad / now.calls, route.lately.pop(sign, 0.0) / 2), 3)
-                route.lately |= {sign: lately} if lately > 0.001 else {}
+                beyond[signal] += bad - now.calls * route.old.bad(signal) / route.old.calls
+            if bad or signal in route.lately:
+                lately = round(max(bad / now.calls, route.lately.pop(signal, 0.0) / 2), 3)
+                route.lately |= {signal: lately} if lately > 0.001 else {}
         if key:
             total += now.calls
             route.due = round(route.due + ratio * now.served, 3)
-    return {sign: bad / (total or 1) for sign, bad in beyond.items()}
+    return {signal: bad / (total or 1) for signal, bad in beyond.items()}
 
 
 def _ratio(interval: Interval, given: Circumstances) -> float:
@@ -210,12 +212,12 @@ def _ratio(interval: Interval, given: Circumstances) -> float:
 # --- judging -------------------------------------------------------------------------------
 
 
-def _odds(sign: Sign, key: str, route: RouteSum, outage: float, given: Circumstances) -> float:
-    """Return the tolerated odds that a new call to a route has a sign's outcome."""
+def _odds(signal: Signal, key: str, route: RouteSum, outage: float, given: Circumstances) -> float:
+    """Return the tolerated odds that a new call to a route has a signal's outcome."""
     old = route.old
-    usual = (old.bad(sign.name) + 0.5) / (old.calls + 1) + traded(sign, route.new, old)
-    share = min(max(usual, route.lately.get(sign.name, 0.0), outage), 0.999)
-    odds = _TOLERATED * sign.tolerated * share / (1 - share)
+    usual = (old.bad(signal.name) + 0.5) / (old.calls + 1) + traded(signal, route.new, old)
+    share = min(max(usual, route.lately.get(signal.name, 0.0), outage), 0.999)
+    odds = _TOLERATED * signal.tolerated * share / (1 - share)
     if key != UNKNOWN_ROUTES:
         return max(odds, _ODDS_MIN)
     # A scanner asks a new instance as often as an old one, however small its share is.
@@ -223,12 +225,12 @@ def _odds(sign: Sign, key: str, route: RouteSum, outage: float, given: Circumsta
     return max(odds, _UNKNOWN_ODDS_MIN) * (max(1.0, load[1] / load[0]) if load[0] else 1.0)
 
 
-def _score(tally: Tally, route: RouteSum, sign: Sign, now: CallSum, odds: float) -> None:
-    bad, calls = now.bad(sign.name), now.timed if sign.name == "slow" else now.calls
-    evidence = signs.likelihoods(bad, max(0, calls - bad), odds)
-    evidence = sign.capped(evidence, is_baseline=bool(tally.baseline_until_ms))
-    scores = signs.scored(route.scores.pop(sign.name, signs.NO_EVIDENCE), evidence)
+def _score(tally: Tally, route: RouteSum, signal: Signal, now: CallSum, odds: float) -> None:
+    bad, calls = now.bad(signal.name), now.timed if signal.name == "slow" else now.calls
+    evidence = signals.likelihoods(bad, max(0, calls - bad), odds)
+    evidence = signal.capped(evidence, is_baseline=bool(tally.baseline_until_ms))
+    scores = signals.scored(route.scores.pop(signal.name, signals.NO_EVIDENCE), evidence)
     if max(scores) > 1:
-        route.scores[sign.name] = [round(min(each, _SCORE_MAX), 2) for each in scores]
+        route.scores[signal.name] = [round(min(each, _SCORE_MAX), 2) for each in scores]
     if max(evidence) > 1 and max(scores) < _SCORE_MAX:
         route.risen_at = tally.warming_calls

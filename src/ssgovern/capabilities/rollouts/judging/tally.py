@@ -11,14 +11,14 @@ from typing import Annotated, NamedTuple
 
 from pydantic import BaseModel, ConfigDict, Field
 
-from ssgovern.capabilities.rollouts.judging import signs
+from ssgovern.capabilities.rollouts.judging import signals
 
 UNKNOWN_ROUTES = ""
 """The key in `Tally.routes` of all routes that the old version does not serve.
 
 Its calls are all calls of the version, and its 4xx are only those on such routes.
 """
-_SUMMED = (*signs.COUNTED, "jobs", "logs")
+_SUMMED = (*signals.COUNTED, "jobs", "logs")
 
 
 class Calls(NamedTuple):
@@ -29,11 +29,11 @@ class Calls(NamedTuple):
     latencies: Mapping[float, int] = {}
     """The number of calls by their duration in milliseconds."""
     signs: Mapping[str, int] | None = {}
-    """The counts of the collectors' signs; None if a collector is too old for them."""
+    """The counts of the collectors' signals; None if a collector is too old for them."""
 
-    def count(self, sign: str) -> int:
-        """Return the count of one of the collectors' signs."""
-        return (self.signs or {}).get(sign, 0)
+    def count(self, signal: str) -> int:
+        """Return the count of one of the collectors' signals."""
+        return (self.signs or {}).get(signal, 0)
 
 
 class Record(BaseModel):
@@ -50,7 +50,7 @@ class CallSummary(Record):
     slow: int = Field(description="calls clearly slower than the old version's p95")
     p95_ms: float
     failing_at_most: float = Field(description="the highest share of failures that is plausible")
-    signs: dict[str, int] = Field(default={}, description="the counts behind the other signs")
+    signs: dict[str, int] = Field(default={}, description="the counts behind the other signals")
     is_before: bool = Field(default=False, description="the time before the last shift")
 
 
@@ -64,7 +64,7 @@ class CallSum:
     latencies: Annotated[dict[float, int], Field(description="calls by milliseconds")] = field(
         default_factory=dict
     )
-    signs: Annotated[dict[str, int], Field(description="the counts behind the other signs")] = (
+    signs: Annotated[dict[str, int], Field(description="the counts behind the other signals")] = (
         field(default_factory=dict)
     )
     traced: Annotated[int, Field(description="the calls of which it sent spans, if any")] = 0
@@ -98,11 +98,11 @@ class CallSum:
         tables = {**self.latencies}, {**self.signs}
         return CallSum(self.calls, self.failed, self.slow, *tables, self.traced)
 
-    def bad(self, sign: str) -> int:
-        """Return the number of events that a sign counts."""
-        if sign == "failing":
+    def bad(self, signal: str) -> int:
+        """Return the number of events that a signal counts."""
+        if signal == "failing":
             return self.failed
-        return self.slow if sign == "slow" else self.signs.get(sign, 0)
+        return self.slow if signal == "slow" else self.signs.get(signal, 0)
 
     @property
     def served(self) -> int:
@@ -117,7 +117,7 @@ class CallSum:
     @property
     def p95_ms(self) -> float:
         """The duration that 95 % of the calls did not exceed; 0 without calls."""
-        tail = signs.TAIL * (self.timed or self.calls)
+        tail = signals.TAIL * (self.timed or self.calls)
         for duration_ms in sorted(self.latencies, reverse=True):
             if (tail := tail - self.latencies[duration_ms]) < 0:
                 return duration_ms
@@ -130,7 +130,7 @@ class CallSum:
             failed=self.failed,
             slow=self.slow,
             p95_ms=self.p95_ms,
-            failing_at_most=min(1.0, signs.at_most(self.failed) / (self.calls or 1)),
+            failing_at_most=min(1.0, signals.at_most(self.failed) / (self.calls or 1)),
             signs=self.signs,
         )
 
@@ -165,8 +165,8 @@ class Baseline(Record):
     intervals: int = 0
     has_signs: bool = False
     through_ms: int = Field(default=0, description="the end of the last interval that was added")
-    scores: dict[str, list[float]] = Field(default={}, description="of the signs that have risen")
-    harm: signs.SignName | None = Field(default=None, description="how both versions are worse")
+    scores: dict[str, list[float]] = Field(default={}, description="of the signals that have risen")
+    harm: signals.SignalName | None = Field(default=None, description="how both versions are worse")
     harmed: CallSum = Field(default_factory=CallSum, description="the calls that show it")
     harmed_intervals: int = 0
     well_from_ms: int = Field(default=0, description="since when it has not shown")
@@ -187,15 +187,15 @@ class Tally(Record):
     new: CallSum = Field(default_factory=CallSum)
     old: CallSum = Field(default_factory=CallSum)
     passed: CallSum = Field(default_factory=CallSum, description="the new version's in that time")
-    failing: list[float] = signs.NO_EVIDENCE
-    slowing: list[float] = signs.NO_EVIDENCE
-    scores: dict[str, list[float]] = Field(default={}, description="those of the other signs")
+    failing: list[float] = signals.NO_EVIDENCE
+    slowing: list[float] = signals.NO_EVIDENCE
+    scores: dict[str, list[float]] = Field(default={}, description="those of the other signals")
     routes: dict[str, RouteSum] = Field(default={}, description="those that the old version serves")
     routes_from_ms: int = Field(default=0, description="the first interval that `routes` received")
     has_more_routes: bool = Field(default=False, description="whether `routes` was full")
     baseline_intervals: int = Field(default=0, description="from its first call on")
     baseline_has_gaps: bool = Field(default=False, description="whether one of them had no call")
-    baseline_has_signs: bool = Field(default=False, description="whether all of them had signs")
+    baseline_has_signs: bool = Field(default=False, description="whether all of them had signals")
     is_ejection_shared: bool = Field(default=False, description="whether an outage caused it")
     is_old_ejected: bool = Field(default=False, description="in the last interval")
     old_seen_ms: int = Field(default=0, description="the last interval with old calls to compare")
@@ -228,21 +228,21 @@ class Tally(Record):
         old.is_before = bool(self.baseline_until_ms)
         return new, old
 
-    def scores_of(self, sign: str) -> list[float]:
-        """Return the scores of a sign in the totals."""
+    def scores_of(self, signal: str) -> list[float]:
+        """Return the scores of a signal in the totals."""
         older = {"failing": self.failing, "slow": self.slowing}
-        return older.get(sign) or self.scores.get(sign, signs.NO_EVIDENCE)
+        return older.get(signal) or self.scores.get(signal, signals.NO_EVIDENCE)
 
-    def set_scores(self, sign: str, scores: list[float]) -> None:
-        """Store the scores of a sign in the totals."""
-        if sign == "failing":
+    def set_scores(self, signal: str, scores: list[float]) -> None:
+        """Store the scores of a signal in the totals."""
+        if signal == "failing":
             self.failing = scores
-        elif sign == "slow":
+        elif signal == "slow":
             self.slowing = scores
         elif max(scores) > 1:
-            self.scores[sign] = scores
+            self.scores[signal] = scores
         else:
-            self.scores.pop(sign, None)
+            self.scores.pop(signal, None)
 
     def copied(self, routes_called: Iterable[str]) -> Tally:
         """Return a copy that shares nothing that an interval with these routes changes."""

@@ -14,7 +14,7 @@ from __future__ import annotations
 from typing import Literal
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging import baseline, caller_blame
 from ssgovern.capabilities.rollouts.judging.evidence import (
     QUIET_STEPS,
     STALLED_MS,
@@ -31,8 +31,7 @@ from ssgovern.capabilities.rollouts.model import (
     Cause,
     Rollout,
 )
-from ssgovern.capabilities.rollouts.states import caller_blame
-from ssgovern.capabilities.rollouts.states.alone import (
+from ssgovern.capabilities.rollouts.states.in_place import (
     go_alone,
     had_share,
     is_left_alone,

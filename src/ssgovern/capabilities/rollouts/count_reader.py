@@ -45,7 +45,7 @@ _ASKED_LATELY_MS = 3 * limits.ROLLOUT_INTERVAL_MS
 
 
 class Counted(NamedTuple):
-    """The counts of one service. Signs and routes are None if a collector is too old for them."""
+    """The counts of one service. Signals and routes are None if a collector is too old for them."""
 
     series: Sequence[CallsOverTime]
     signs: Sequence[SignCount] | None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging.caller_blame import has_harmed_caller
 from ssgovern.capabilities.rollouts.judging.evidence import (
     QUIET_STEPS,
     STALLED_MS,
@@ -15,7 +16,6 @@ from ssgovern.capabilities.rollouts.model import (
     ALL,
     Rollout,
 )
-from ssgovern.capabilities.rollouts.states.caller_blame import has_harmed_caller
 from ssgovern.capabilities.rollouts.states.transitions import (
     PAUSE_MS_MIN,
     Seen,
@@ -112,5 +112,5 @@ def _end_alone(rollout: Rollout, now_ms: int, unjudged: str) -> None:
     rollout.unjudged = unjudged
     decide(rollout, "retiring", now_ms)
     if not (unjudged or had_share(rollout)):
-        # The version that a hotfix replaces is the likeliest to be restarted.
+        # A supervisor may restart the crashed version that this hotfix replaces, so keep it out.
         add_kept_out(rollout, rollout.old_versions)

@@ -7,7 +7,7 @@ it. Every wait for a caller has an end, or asks a person, whose `promote` ends i
 from __future__ import annotations
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import callers, signs
+from ssgovern.capabilities.rollouts.judging import callers, signals
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch, WatchedCaller
 from ssgovern.capabilities.rollouts.judging.evidence import PROMPT_MS
 from ssgovern.capabilities.rollouts.model import ALL, HarmedCaller, Rollout, Wait
@@ -101,7 +101,7 @@ def await_callers(rollout: Rollout, watch: CallerWatch, seen: Seen) -> None:
                 caller.is_noisy |= not is_prompt
             elif start_ms >= withdrawn_ms + _PATIENCE_MS:
                 total, failed = caller.without
-                caller.outage = round(min(1.0, signs.at_most(failed) / (total or 1)), 4)
+                caller.outage = round(min(1.0, signals.at_most(failed) / (total or 1)), 4)
                 caller.blame = 0
             else:
                 continue

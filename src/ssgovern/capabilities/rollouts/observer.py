@@ -9,16 +9,15 @@ from functools import partial
 from typing import Protocol, TypeVar
 
 from ssgovern.bilingual import LANGUAGES, Language, Text, in_both
-from ssgovern.capabilities.rollouts import limits, wording
+from ssgovern.capabilities.rollouts import limits, summary, wording
 from ssgovern.capabilities.rollouts.caller_counts import CallerCounts
+from ssgovern.capabilities.rollouts.count_reader import Counted, CountReader
 from ssgovern.capabilities.rollouts.deployments import reported
 from ssgovern.capabilities.rollouts.deployments.model import WORSE, Deployment
-from ssgovern.capabilities.rollouts.judging import verdicts
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import ALL, CriticalAlarm, Rollout
-from ssgovern.capabilities.rollouts.reading import Counted, CountReader
 from ssgovern.capabilities.rollouts.states.steering import takes_part
 from ssgovern.capabilities.telemetry.alarms import LEDGER
 from ssgovern.capabilities.telemetry.alarms.evidence import AlarmDoubt, doubt_about
@@ -216,7 +215,7 @@ class TelemetryObserver:
         verdict = rollout.verdict
         assert verdict is not None, "only outcomes are told"
         title, line = partial(wording.change, rollout, verdict), partial(wording.outcome, rollout)
-        more = zip(*(verdicts.notes(rollout, language) for language in LANGUAGES), strict=True)
+        more = zip(*(summary.notes(rollout, language) for language in LANGUAGES), strict=True)
         await self._notify(rollout, "", verdict.time_ms, title, [in_both(line), *more])
 
     async def tell_to_stop(self, rollout: Rollout) -> None:
@@ -381,7 +380,7 @@ def intervals_of(
 
     def calls(key: tuple[int, bool]) -> Calls:
         # Several views may have counted the same events, so the highest count stands.
-        most = {sign: n for (sign, _), n in reversed(signs[key].most_common())}
+        most = {signal: n for (signal, _), n in reversed(signs[key].most_common())}
         if signs[key]["dependencies", CallView.CALLER]:
             # The SDK's counts are of all calls, and not only of those with spans.
             most.pop("traced", None)

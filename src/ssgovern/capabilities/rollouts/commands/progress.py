@@ -12,8 +12,8 @@ from datetime import datetime
 
 import click
 
-from ssgovern.capabilities.rollouts import limits, wording
-from ssgovern.capabilities.rollouts.judging import signs, verdicts
+from ssgovern.capabilities.rollouts import limits, summary, wording
+from ssgovern.capabilities.rollouts.judging import signals
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, Rollout, RolloutEvent
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
@@ -128,19 +128,27 @@ def show(target: Target, rollout: Rollout) -> None:
     )
     click.echo()
     print_table(
-        ("VERSION", "INSTANCES", "CALLS", "FAILED", "SLOW", "P95", *map(str.upper, signs.COUNTED)),
+        (
+            "VERSION",
+            "INSTANCES",
+            "CALLS",
+            "FAILED",
+            "SLOW",
+            "P95",
+            *map(str.upper, signals.COUNTED),
+        ),
         [
             [
                 *(name, *map(str, (running, e.calls, e.failed, e.slow)), f"{e.p95_ms:g} ms"),
-                *(str(e.signs.get(sign, 0)) for sign in signs.COUNTED),
+                *(str(e.signs.get(signal, 0)) for signal in signals.COUNTED),
             ]
             for name, running, e in sides
         ],
     )
-    if rows := verdicts.route_rows(rollout):
+    if rows := summary.route_rows(rollout):
         click.echo()
         print_table(("ROUTE", "VERSION", "CALLS", "FAILED", "4XX", "3XX", "SLOW"), rows)
-    notes = verdicts.notes(rollout) if rollout.is_decided else [wording.caveat(rollout, new)]
+    notes = summary.notes(rollout) if rollout.is_decided else [wording.caveat(rollout, new)]
     for line in ("", *filter(None, notes), *(_event_line(rollout, e) for e in rollout.events)):
         click.echo(visible(line))
     for warning in wording.warnings(rollout):
@@ -185,7 +193,7 @@ async def follow(
             visible(f"{rollout.service}, {wording.title(rollout)}: {wording.outcome(rollout)}")
         )
     is_stopped = script and rollout.is_worker and rollout.state == "rolled-back"
-    for line in () if is_stopped else verdicts.notes(rollout):
+    for line in () if is_stopped else summary.notes(rollout):
         note(line)
     if rollout.still_serves:
         return EXIT_FAILED

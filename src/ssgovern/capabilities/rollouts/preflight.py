@@ -19,7 +19,7 @@ from ssgovern.capabilities.rollouts.model import (
     RolloutPlan,
     RolloutWarning,
 )
-from ssgovern.capabilities.rollouts.observing import Observer, Roster, alarms_named
+from ssgovern.capabilities.rollouts.observer import Observer, Roster, alarms_named
 from ssgovern.capabilities.rollouts.states import steering, takeover
 from ssgovern.capabilities.rollouts.states.transitions import aligned
 from ssgovern.capabilities.rules.checking.overlap import hidden_rules

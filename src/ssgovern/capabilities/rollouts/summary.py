@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from ssgovern.bilingual import COMMA, SEMICOLON, Language, Text
 from ssgovern.capabilities.rollouts import wording
-from ssgovern.capabilities.rollouts.judging import signs
+from ssgovern.capabilities.rollouts.judging import signals
 from ssgovern.capabilities.rollouts.judging.tally import CallSum, RouteSum
 from ssgovern.capabilities.rollouts.model import PROMOTED, Rollout
 
@@ -73,13 +73,13 @@ _TEXTS = {
         "{new} 在全量之前曾有一步未通过（{detail}）。",
     ),
     "event": Text(
-        "{sign}{place}, {new.bad} in {new.calls} calls (old version: {old.bad} in {old.calls})",
-        "{sign}{place}，{new.calls} 次调用中 {new.bad} 次，旧版本 {old.calls} 次中 {old.bad} 次",
+        "{signal}{place}, {new.bad} in {new.calls} calls (old version: {old.bad} in {old.calls})",
+        "{signal}{place}，{new.calls} 次调用中 {new.bad} 次，旧版本 {old.calls} 次中 {old.bad} 次",
     ),
     "place": Text(" on {}", "（{}）"),
     "ignored": Text(
-        "These signs were turned off with --ignore: {detail}.",
-        "以下迹象已用 --ignore 关闭：{detail}。",
+        "These signals were turned off with --ignore: {detail}.",
+        "以下信号已用 --ignore 关闭：{detail}。",
     ),
     "forced": Text(
         "A person promoted it, so not every step was judged to its end.",
@@ -106,14 +106,14 @@ def route_rows(rollout: Rollout, language: Language = "en") -> list[list[str]]:
     """
 
     def rank(route: RouteSum) -> tuple[float, int]:
-        score = max(map(signs.mean, route.scores.values()), default=0.0)
-        return (score if score >= signs.CALM else 0.0), route.new.calls + route.old.calls
+        score = max(map(signals.mean, route.scores.values()), default=0.0)
+        return (score if score >= signals.CALM else 0.0), route.new.calls + route.old.calls
 
     names = wording.new_name(rollout, language), wording.old_name(rollout, language)
     return [
         [
             *(route.name if each is route.new else "", name, str(each.calls)),
-            *(str(each.bad(sign.name)) for sign in signs.OUTCOMES),
+            *(str(each.bad(signal.name)) for signal in signals.OUTCOMES),
         ]
         for route in sorted(_routes(rollout), key=rank, reverse=True)[:_SHOWN_MAX]
         for name, each in zip(names, (route.new, route.old), strict=True)
@@ -186,17 +186,17 @@ def _worse(rollout: Rollout, language: Language) -> Iterator[str]:
     rows: list[tuple[str, CallSum, CallSum]] = [("", tally.new, tally.old)]
     rows += [(each.name, each.new, each.old) for each in _routes(rollout)]
     for name, *sums in rows:
-        for sign in signs.OUTCOMES if name else signs.SIGNS:
-            new, old = (signs.Side(each.calls, 1, each.bad(sign.name)) for each in sums)
+        for signal in signals.OUTCOMES if name else signals.SIGNALS:
+            new, old = (signals.Side(each.calls, 1, each.bad(signal.name)) for each in sums)
             if not (new.calls and old.calls):
                 continue
-            odds = sign.tolerated * new.calls / old.calls
-            if signs.mean(signs.likelihoods(new.bad, old.bad, odds)) >= signs.CALM:
+            odds = signal.tolerated * new.calls / old.calls
+            if signals.mean(signals.likelihoods(new.bad, old.bad, odds)) >= signals.CALM:
                 place = name and _TEXTS["place"].of(language).format(name)
                 yield (
                     _TEXTS["event"]
                     .of(language)
-                    .format(sign=sign.name, place=place, new=new, old=old)
+                    .format(signal=signal.name, place=place, new=new, old=old)
                 )
 
 

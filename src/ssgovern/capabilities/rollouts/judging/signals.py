@@ -1,4 +1,4 @@
-"""The signs of a bad version, and the test that the judge applies to them. Pure.
+"""The signals of a bad version, and the test that the judge applies to them. Pure.
 
 There is one test, `likelihoods`: did more events fall on the bad side than the tolerated odds
 explain? It returns a likelihood ratio for each guess of how much worse the new version is. ADR 56
@@ -11,7 +11,7 @@ import math
 from collections.abc import Callable
 from typing import Literal, NamedTuple
 
-SignName = Literal[
+SignalName = Literal[
     "failing", "ejected", "4xx", "3xx", "dependencies", "error-logs", "slow", "silent"
 ]
 Evidence = list[float]
@@ -42,11 +42,11 @@ class Side(NamedTuple):
     instances: int
     """For a baseline, summed over its intervals."""
     bad: float
-    """The events that the sign counts."""
+    """The events that the signal counts."""
 
 
 class Comparison(NamedTuple):
-    """The totals of both versions, for one sign."""
+    """The totals of both versions, for one signal."""
 
     new: Side
     old: Side
@@ -68,11 +68,11 @@ class Floors(NamedTuple):
     """A baseline cannot tell an outage from a fault, and must outweigh the steps that passed."""
 
 
-class Sign(NamedTuple):
+class Signal(NamedTuple):
     """One way in which a version can be worse, with its test and its thresholds."""
 
-    name: SignName
-    test: Callable[[Sign, Comparison], Evidence | None]
+    name: SignalName
+    test: Callable[[Signal, Comparison], Evidence | None]
     """Judges the totals of an interval. It returns None if the interval shows nothing."""
     tolerated: float = 1.5
     """How many times the old version's share of bad events is no fault."""
@@ -87,7 +87,7 @@ class Sign(NamedTuple):
     """Whether scanners or timers cause such events, which grow with instances and not calls."""
     is_outcome: bool = False
     """Whether each call ends this way or not. Outcomes are also compared route by route."""
-    better_than: tuple[SignName, ...] = ()
+    better_than: tuple[SignalName, ...] = ()
     """An event does not count if it replaces one of these outcomes of the old version."""
 
     def capped(self, evidence: Evidence, *, is_baseline: bool) -> Evidence:
@@ -137,45 +137,45 @@ def mean(values: list[float]) -> float:
     return sum(values) / len(values)
 
 
-def _more_than_its_share(sign: Sign, seen: Comparison) -> Evidence | None:
+def _more_than_its_share(signal: Signal, seen: Comparison) -> Evidence | None:
     """Compare the new version's events with the old one's, so that an outage blames neither."""
     new, old = seen.new, seen.old
     if not (new.calls and old.calls):
         # Errors without any call are a timer's.
         return [FADING] * len(GUESSES) if new.bad and not new.calls else None
     # Every interval meets the same baseline, so its chance errors would add up.
-    misses, odds = at_most(old.bad) if seen.is_baseline else old.bad, sign.odds(new, old)
-    misses += sign.tolerated * seen.traded * new.calls / odds
+    misses, odds = at_most(old.bad) if seen.is_baseline else old.bad, signal.odds(new, old)
+    misses += signal.tolerated * seen.traded * new.calls / odds
     evidence = likelihoods(new.bad, misses, odds)
-    if new.bad < sign.floors[seen.is_baseline * (1 + seen.was_side_by_side)] * new.calls:
-        return [min(each, sign.below_floor) for each in evidence]
-    is_grave = sign.grave_calls and new.bad >= max(sign.grave_calls, new.calls / 2)
+    if new.bad < signal.floors[seen.is_baseline * (1 + seen.was_side_by_side)] * new.calls:
+        return [min(each, signal.below_floor) for each in evidence]
+    is_grave = signal.grave_calls and new.bad >= max(signal.grave_calls, new.calls / 2)
     if is_grave and mean(evidence) > STRIKE:
         return evidence
-    return sign.capped(evidence, is_baseline=seen.is_baseline)
+    return signal.capped(evidence, is_baseline=seen.is_baseline)
 
 
-def _instead_of_answers(sign: Sign, seen: Comparison) -> Evidence | None:
+def _instead_of_answers(signal: Signal, seen: Comparison) -> Evidence | None:
     """Test a status. A scanner adds calls, while a broken version also lacks its other answers."""
     new, old = seen.new, seen.old
-    if (evidence := _more_than_its_share(sign, seen)) is None or not seen.expected:
+    if (evidence := _more_than_its_share(signal, seen)) is None or not seen.expected:
         return evidence
     others, expected = new.calls - new.bad, seen.expected * (1 - old.bad / old.calls)
     if seen.is_baseline and expected - others < new.bad / 2:
         return [FADING] * len(GUESSES)
     # This is the inverse of the chance that none of the expected answers came.
     absence = math.exp(min(expected, _EXPONENT_MAX)) if others <= 0 else 0.0
-    return sign.capped([max(each, absence) for each in evidence], is_baseline=seen.is_baseline)
+    return signal.capped([max(each, absence) for each in evidence], is_baseline=seen.is_baseline)
 
 
-def _more_per_instance(sign: Sign, seen: Comparison) -> Evidence:
+def _more_per_instance(signal: Signal, seen: Comparison) -> Evidence:
     """Judge a state that lasts, whose reports are no separate events."""
     new, old = seen.new, seen.old
-    differs = new.bad / new.instances > sign.tolerated * old.bad / old.instances
-    return [sign.evidence_max if differs else sign.below_floor] * len(GUESSES)
+    differs = new.bad / new.instances > signal.tolerated * old.bad / old.instances
+    return [signal.evidence_max if differs else signal.below_floor] * len(GUESSES)
 
 
-_STATUS = Sign(
+_STATUS = Signal(
     "4xx",
     _instead_of_answers,
     evidence_max=17.0,
@@ -184,7 +184,7 @@ _STATUS = Sign(
     is_per_instance=True,
     is_outcome=True,
 )
-_ERRORS = Sign(
+_ERRORS = Signal(
     "error-logs",
     _more_than_its_share,
     evidence_max=17.0,
@@ -192,16 +192,16 @@ _ERRORS = Sign(
     below_floor=FADING,
     is_per_instance=True,
 )
-SIGNS = (
-    Sign("failing", _more_than_its_share, grave_calls=5, is_outcome=True),
-    Sign("ejected", _more_per_instance, tolerated=_CLEARLY, evidence_max=8.0, below_floor=0.5),
+SIGNALS = (
+    Signal("failing", _more_than_its_share, grave_calls=5, is_outcome=True),
+    Signal("ejected", _more_per_instance, tolerated=_CLEARLY, evidence_max=8.0, below_floor=0.5),
     _STATUS._replace(name="4xx", better_than=("failing",)),
     _STATUS._replace(name="3xx", better_than=("failing", "4xx")),
     _ERRORS._replace(name="dependencies"),
     _ERRORS._replace(name="error-logs"),
-    Sign("slow", _more_than_its_share, 2.0, floors=Floors(TAIL, TAIL, TAIL), is_outcome=True),
+    Signal("slow", _more_than_its_share, 2.0, floors=Floors(TAIL, TAIL, TAIL), is_outcome=True),
 )
 """The first that strikes is named. `silent` has no events to compare; see `judge`."""
-OUTCOMES = tuple(each for each in SIGNS if each.is_outcome)
-COUNTED: tuple[SignName, ...] = ("4xx", "3xx", "dependencies", "error-logs", "ejected")
-"""The signs that collectors count besides the calls."""
+OUTCOMES = tuple(each for each in SIGNALS if each.is_outcome)
+COUNTED: tuple[SignalName, ...] = ("4xx", "3xx", "dependencies", "error-logs", "ejected")
+"""The signals that collectors count besides the calls."""
