@@ -27,9 +27,9 @@ from ssgovern.capabilities.rollouts.deployments.model import JUDGING, NOT_JUDGED
 from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, callers
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
+from ssgovern.capabilities.rollouts.judging.verdict import Seen
 from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.states import machine
-from ssgovern.capabilities.rollouts.states.transitions import Seen
 from ssgovern.model import ServiceKey
 
 _START_S, _LONGEST_S = 1_000, 7_200

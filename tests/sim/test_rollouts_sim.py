@@ -100,8 +100,8 @@ class Story:
     async def _critical(self, _rollout: Rollout) -> list[CriticalAlarm]:
         return self.critical
 
-    async def _watch(self, *_: object) -> CallerWatch:
-        return CallerWatch(callers={"web": WatchedCaller()})
+    async def _watch(self, *_: object) -> tuple[CallerWatch, str]:
+        return CallerWatch(callers={"web": WatchedCaller()}), ""
 
     async def _route(self, *_: object) -> str:
         return "GET /cart"

@@ -1,7 +1,7 @@
 """Rollouts: move traffic to a new version in steps, and take it back if the version is worse.
 
-`machine` holds the transitions, `judge` the comparison, and `steering` the rule, marks and trial
-that a state calls for; all three are pure. `driver` runs them on a node.
+In each round, `driver` reads telemetry, `judging/` adds it to the evidence and returns a verdict,
+and `states/` makes the transition and derives the route and the marks. `model` has the record.
 """
 
 from __future__ import annotations

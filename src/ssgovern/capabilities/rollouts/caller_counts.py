@@ -8,10 +8,9 @@ from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.count_reader import CountReader
 from ssgovern.capabilities.rollouts.judging import callers
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval, CallerWatch
-from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
 from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.model import HarmedCaller, Rollout
-from ssgovern.capabilities.rollouts.states.transitions import aligned
 from ssgovern.capabilities.telemetry.changes.instances import query_range
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery, OutcomesQuery, TopologyQuery
 
@@ -32,22 +31,21 @@ class CallerCounts:
         names = [each.caller for each in graph.edges if each.callee == service] if graph else []
         return [each for each in names if each not in ("", service, *ignored)]
 
-    async def watch(self, rollout: Rollout, before: Sequence[Interval]) -> CallerWatch:
-        """Return the callers' baselines, which end with the service's own."""
+    async def watch(self, rollout: Rollout, before: Sequence[Interval]) -> tuple[CallerWatch, str]:
+        """Return the callers' baselines, which end with the service's own, and any caution."""
         if not before or "failing" in rollout.plan.ignore:
-            return CallerWatch()
-        names, until_ms = (
-            await self.names(rollout),
-            before[-1].start_ms + limits.ROLLOUT_INTERVAL_MS,
-        )
-        if len(names) > limits.ROLLOUT_CALLERS_MAX:
-            rollout.cautions["many-callers"] = ""
-            del names[limits.ROLLOUT_CALLERS_MAX :]
+            return CallerWatch(), ""
+        names = await self.names(rollout)
+        caution = "many-callers" if len(names) > limits.ROLLOUT_CALLERS_MAX else ""
+        del names[limits.ROLLOUT_CALLERS_MAX :]
+        until_ms = before[-1].start_ms + limits.ROLLOUT_INTERVAL_MS
         watch, times = CallerWatch(), (until_ms - limits.ROLLOUT_BASELINE_MS, until_ms)
         for first in range(0, len(names), limits.ROLLOUT_CALLERS_READ_MAX):
             some = names[first : first + limits.ROLLOUT_CALLERS_READ_MAX]
-            watch.callers |= callers.frozen(await self.counts(rollout, some, *times)).callers
-        return watch
+            history = await self.counts(rollout, some, *times)
+            watch.callers |= callers.frozen(history).callers
+            caution = caution if history[0].is_counted else "no-callers"
+        return watch, caution
 
     async def counts(
         self, rollout: Rollout, names: Collection[str], since_ms: int, until_ms: int
@@ -57,13 +55,11 @@ class CallerCounts:
             return []
         query = OutcomesQuery(**query_range(rollout.namespace, since_ms, until_ms))
         answer = await self._reader.if_known(query.focused(services=[*names]))
-        if answer is None:
-            rollout.cautions["no-callers"] = ""
         by_start: dict[int, dict[str, dict[str, Calls]]] = {}
         for time_ms, name, version, calls, failed in answer.outcomes if answer else ():
             by_start.setdefault(time_ms, {}).setdefault(name, {})[version] = Calls(calls, failed)
         starts_ms = range(since_ms, until_ms, limits.ROLLOUT_INTERVAL_MS)
-        return [CallerInterval(each, by_start.get(each, {})) for each in starts_ms]
+        return [CallerInterval(each, by_start.get(each, {}), bool(answer)) for each in starts_ms]
 
     async def route(self, rollout: Rollout, caller: HarmedCaller, now_ms: int) -> str:
         """Return the caller's route whose failures have grown the most."""

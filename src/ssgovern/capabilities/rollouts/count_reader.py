@@ -15,7 +15,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple, TypeVar
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.states.transitions import aligned
+from ssgovern.capabilities.rollouts.judging.intervals import aligned
 from ssgovern.capabilities.telemetry.answers import (
     CallSeriesList,
     CallsOverTime,
@@ -52,6 +52,11 @@ class Counted(NamedTuple):
     routes: Sequence[RouteCount] | None
     gaps: Sequence[tuple[int, int]] = ()
     """The periods in which a collector refused requests or was missing."""
+
+    @property
+    def is_proxied(self) -> bool:
+        """Whether a gateway or a proxy has counted some of the calls."""
+        return any(each.is_proxied for each in self.routes or ())
 
 
 @dataclass(slots=True)

@@ -19,15 +19,15 @@ from ssgovern.capabilities.rollouts.count_reader import turn_of
 from ssgovern.capabilities.rollouts.dubbo_ports import DubboPorts
 from ssgovern.capabilities.rollouts.judging import baseline, caller_blame
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
-from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
 from ssgovern.capabilities.rollouts.judging.tally import Calls, Tally
+from ssgovern.capabilities.rollouts.judging.verdict import Seen
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger
-from ssgovern.capabilities.rollouts.model import ALL, Cause, Rollout, Wait
+from ssgovern.capabilities.rollouts.model import ALL, Cause, Rollout, Waiting
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time, stalled_step
 from ssgovern.capabilities.rollouts.preflight import labelled_instances
 from ssgovern.capabilities.rollouts.readers import ReaderWatch
 from ssgovern.capabilities.rollouts.states import machine, steering, takeover
-from ssgovern.capabilities.rollouts.states.transitions import Seen, aligned
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.store import (
     ROLLOUT_AUTHOR,
@@ -122,7 +122,7 @@ class RolloutDriver:
         `revision` changes with every write of the rollout's item.
         """
         try:
-            if not await self._may_rest(revision):
+            if not await self._keep_resting(revision):
                 await self._round(revision)
             problem = ""
         except RevisionConflictError:
@@ -134,8 +134,8 @@ class RolloutDriver:
             _logger.warning("the rollout in %s is delayed: %s", self._item, problem)
         self._problem = problem
 
-    async def _may_rest(self, revision: int) -> bool:
-        """Whether nothing has changed for a driver that may run for months."""
+    async def _keep_resting(self, revision: int) -> bool:
+        """End the rest of an idle driver if anything has changed; return whether it rests on."""
         rest, self._rest = self._rest, None
         if rest is None or rest.revision != revision:
             return False
@@ -172,8 +172,7 @@ class RolloutDriver:
         changes = self._changes(rollout, stored)
         rollout.problem = self._problem
         if not changes:
-            rollout.admitted = []
-            rollout.is_tidy |= rollout.is_over and not self._losers(rollout, stored)
+            steering.note_applied(rollout, stored.instances)
         # The rollout keeps its driver until the rule of an ended takeover is gone.
         is_early = was_idle and had_takeover and rollout.takeover is None and bool(changes)
         if is_written := rollout.model_dump_json() != before and not is_early:
@@ -257,8 +256,8 @@ class RolloutDriver:
     async def _see(
         self, registry: Registry, rollout: Rollout, stored: _Stored, is_in_place: bool
     ) -> Seen:
-        behind: tuple[Wait, str] | None = "callers", ""
-        counts, veto = None, None
+        behind: Waiting | None = "callers", ""
+        counts = veto = baselines = critical = None
         if is_in_place and machine.needs_acknowledgement(rollout):
             behind = await self._behind(registry, rollout, stored)
         if machine.needs_counts(rollout):
@@ -273,17 +272,22 @@ class RolloutDriver:
         callers: list[CallerInterval] = []
         try:
             if before is not None and rollout.caller_watch is None:
-                rollout.caller_watch = await in_time(self._observer.callers.watch(rollout, before))
+                baselines, caution = await in_time(self._observer.callers.watch(rollout, before))
+                rollout.cautions |= {caution: ""} if caution else {}
             if counts is not None:
-                rollout.critical = await in_time(self._observer.critical(rollout))
+                critical = await in_time(self._observer.critical(rollout))
                 callers = await self._caller_counts(rollout)
         except SsGovernError as error:
             self._blind = error.message
+        if not all(each.is_counted for each in callers):
+            rollout.cautions["no-callers"] = ""
         count = len if rollout.plan.config else count_processes
         new, old = map(count, steering.sides_of(rollout, stored.instances))
         sight = counts, self._blind, veto, self._sighted_ms, self._doubtful, before
         readers = self._readers.of(rollout), self._is_followed or not rollout.plan.config
-        return Seen(self._wall_ms(), new, old, behind, *sight, *readers, callers)
+        return Seen(
+            self._wall_ms(), new, old, behind, *sight, *readers, callers, baselines, critical
+        )
 
     async def _caller_counts(self, rollout: Rollout) -> list[CallerInterval]:
         watch, since_ms = rollout.caller_watch, caller_blame.counted_through_ms(rollout)
@@ -295,7 +299,7 @@ class RolloutDriver:
 
     async def _behind(
         self, registry: Registry, rollout: Rollout, stored: _Stored
-    ) -> tuple[Wait, str] | None:
+    ) -> Waiting | None:
         items, name, group = registry.configuration, _steered_item(rollout), rollout.group
         wait_s = limits.ROLLOUT_ACKNOWLEDGED_MS / 1000
         with suppress(NotFoundError):
@@ -340,6 +344,8 @@ class RolloutDriver:
             rollout.cautions["collector"] = ""
         elif any(each.routes is None for each in counts):
             rollout.cautions["routes"] = ""
+        if any(each.whole for each in counts):
+            rollout.cautions["apportioned"] = ""
         return counts
 
     async def _before(self, rollout: Rollout) -> list[Interval] | None:
@@ -414,9 +420,6 @@ class RolloutDriver:
 
     # --- acting ----------------------------------------------------------------------------
 
-    def _losers(self, rollout: Rollout, stored: _Stored) -> list[Instance]:
-        return steering.losers(rollout, steering.sides_of(rollout, stored.instances))
-
     def _changes(self, rollout: Rollout, stored: _Stored) -> list[_Change]:
         """Record in the rollout what it is about to mark; return the changes, in order."""
         marks = steering.plan_marks(rollout, stored.instances)
@@ -444,7 +447,7 @@ class RolloutDriver:
             if present is None or not (rollout.hold or steering.has_hold(present)):
                 return None
             rollout = rollout.model_copy(update={"takeover": rollout.hold})
-        has_losers = bool(self._losers(rollout, stored))
+        has_losers = bool(steering.losers(rollout, steering.sides_of(rollout, stored.instances)))
         if not (content := steering.route_text(rollout, has_losers=has_losers).encode()):
             return None if present is None else pb.ConfigVersion(deleted=True)
         if present is not None and present is newest and present.content == content:

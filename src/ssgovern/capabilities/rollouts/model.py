@@ -1,4 +1,8 @@
-"""A rollout as it is stored and as the API shows it. Pure."""
+"""A rollout as it is stored and as the API shows it. Pure.
+
+The record has five parts. `preflight` gives them their first values, and then each has one owner,
+which `test_rollout_ownership.py` checks. They are base classes because the stored JSON is flat.
+"""
 
 from __future__ import annotations
 
@@ -48,6 +52,8 @@ Cause = Literal[
 Wait = Literal[
     "", "approval", "instances", "callers", "cohort", "counts", "calls", "doubt", "time", "winner"
 ]
+Waiting = tuple[Wait, str]
+"""What a rollout waits for, and a detail."""
 Step = Annotated[float, Field(ge=0.01, le=100)] | Literal["confirm"]
 Text = Annotated[str, Field(max_length=512, pattern=r"^[^\x00-\x1f\x7f]*$")]
 Seconds = Annotated[int, Field(ge=0, le=7 * 86_400)]
@@ -165,8 +171,8 @@ class Takeover(Record):
         self.instances = self.fewer_since_ms = self.yielded_ms = 0
 
 
-class Rollout(Record):
-    """One rollout of one service."""
+class RolloutSetup(Record):
+    """The plan, and what its start found. It is fixed, but `promote --all` cancels the watch."""
 
     namespace: str
     group: str
@@ -176,70 +182,92 @@ class Rollout(Record):
     author: str = ""
     comment: str = ""
     started_ms: int
-    old_versions: list[str] = Field(default=[], description="those that ran at the start")
-    old_instances: int = Field(default=0, description="how many were healthy at the start")
     old_config: int = Field(default=0, description="the item's version at the start")
     new_config: int = Field(default=0, description="the item's version that is rolled out")
     warnings: list[RolloutWarning] = Field(default=[])
-    cautions: dict[str, str] = Field(default={}, description="further warnings, with their details")
-    is_alone: bool = Field(default=False, description="whether no healthy old version is compared")
-    has_calls: bool = Field(default=False, description="whether either version received a call")
-    is_worker: bool = Field(default=False, description="whether neither did, so no share applies")
     has_callers: bool = Field(default=False, description="whether clients subscribed at the start")
     has_mixed_rule: bool = Field(default=False, description="whether a route rule ignores versions")
     is_grpc: bool = Field(default=False, description="whether an instance's protocol is gRPC")
-    kept_out: list[str] = Field(
-        default=[], description="rolled-back versions that get no calls until they are admitted"
-    )
-    takeover: Takeover | None = None
-    is_proxied: bool = Field(default=False, description="whether a gateway or proxy calls it")
     readers: list[str] = Field(default=[], description="other services that follow the item")
-    unwatched: list[str] = Field(default=[], description="those whose calls are not compared")
+
+
+class RolloutProgress(Record):
+    """How far the rollout has come. Only the state machine in `states/` changes it."""
 
     state: State
     since_ms: int
     step: int = Field(default=0, description="an index into the plan's steps")
     percent: float = Field(default=0, description="the new version's share of the traffic")
+    shifted_ms: int = Field(default=0, description="when the share last changed")
+    until_ms: int = Field(default=0, description="when callers fall back, unless it is renewed")
     strikes: int = 0
+    events: list[RolloutEvent] = Field(default=[])
     is_on_hold: bool = False
     waits_for: Wait = ""
     waits_detail: str = ""
-    problem: str = Field(default="", description="why the last round could not act")
+    accepted_episode: int = Field(default=0, description="the last of them that a person accepted")
+    unjudged: str = Field(default="", description="why it was promoted without being judged")
+    old_versions: list[str] = Field(default=[], description="those that ran at the start")
+    old_instances: int = Field(default=0, description="how many were healthy at the start")
     wanted_new: int = Field(default=0, description="how many new instances should run now")
     wanted_old: int = Field(default=0, description="0 once the old instances may be stopped")
     running_new: int = Field(default=0, description="healthy instances of the new version")
     running_old: int = 0
-    events: list[RolloutEvent] = Field(default=[])
-    tally: Tally = Field(default_factory=Tally)
-    baseline: Baseline | None = None
-    caller_watch: CallerWatch | None = None
-    critical: list[CriticalAlarm] = Field(default=[], description="its own and its callers'")
-    accepted_episode: int = Field(default=0, description="the last of them that a person accepted")
-    unjudged: str = Field(default="", description="why it was promoted without being judged")
-    alarms: list[str] = Field(default=[], description="the service's, if they began meanwhile")
-
-    until_ms: int = Field(default=0, description="when callers fall back, unless it is renewed")
-    shifted_ms: int = Field(default=0, description="when the share last changed")
-    step_from_calls: int = Field(default=0, description="the tally's new calls at that time")
-    gaps_ms: int = Field(default=0, description="how much of the time since has incomplete counts")
-    is_in_gap: bool = Field(default=False, description="whether the last judged interval has")
     needed: int = Field(default=0, description="fewer healthy new instances are a strike")
-    stuck: int = Field(default=0, description="the calls that waited at a strike for silence")
     needs_winner: bool = Field(default=True, description="keep the loser while it alone is healthy")
-    baseline_from_ms: int = 0
-    alone_since_ms: int = Field(default=0, description="since when only new instances are healthy")
     acknowledged_ms: int = Field(default=0, description="when all callers had left the loser")
+    is_alone: bool = Field(default=False, description="whether no healthy old version is compared")
+    alone_since_ms: int = Field(default=0, description="since when only new instances are healthy")
+
+
+class RolloutMarks(Record):
+    """What the rollout has changed in routes and instances. Only `states/` changes it."""
+
+    kept_out: list[str] = Field(
+        default=[], description="rolled-back versions that get no calls until they are admitted"
+    )
+    admitted: list[str] = Field(default=[], description="versions whose marks are being removed")
+    takeover: Takeover | None = None
     cohort: list[str] = Field(default=[], description="the instances that try the item's version")
     last_cohort: list[str] = Field(default=[], description="those before all instances had it")
     disabled: dict[str, str] = Field(default={}, description="the versions of those it disabled")
     weights: dict[str, float] = Field(default={}, description="the weights that it has replaced")
-    is_told: bool = Field(default=False, description="whether its outcome went to the receivers")
-    told_steps: list[int] = Field(default=[], description="the steps whose stall went to them")
-    told_strikes: int = Field(default=0, description="the strikes of a worker that went to them")
-    admitted: list[str] = Field(default=[], description="versions whose marks are being removed")
     is_tidy: bool = Field(
         default=False, description="whether its rule and marks are gone, but for `kept_out`"
     )
+
+
+class RolloutEvidence(Record):
+    """What telemetry has shown about the versions. Only `judging/` changes it."""
+
+    tally: Tally = Field(default_factory=Tally)
+    baseline: Baseline | None = None
+    baseline_from_ms: int = 0
+    caller_watch: CallerWatch | None = None
+    critical: list[CriticalAlarm] = Field(default=[], description="its own and its callers'")
+    unwatched: list[str] = Field(default=[], description="those whose calls are not compared")
+    has_calls: bool = Field(default=False, description="whether either version received a call")
+    is_worker: bool = Field(default=False, description="whether neither did, so no share applies")
+    is_proxied: bool = Field(default=False, description="whether a gateway or proxy calls it")
+    step_from_calls: int = Field(default=0, description="the tally's new calls at that time")
+    gaps_ms: int = Field(default=0, description="how much of the time since has incomplete counts")
+    is_in_gap: bool = Field(default=False, description="whether the last judged interval has")
+    stuck: int = Field(default=0, description="the calls that waited at a strike for silence")
+
+
+class RolloutReport(Record):
+    """What people are shown and have been sent. Only `driver` changes it."""
+
+    problem: str = Field(default="", description="why the last round could not act")
+    cautions: dict[str, str] = Field(default={}, description="further warnings, with their details")
+    alarms: list[str] = Field(default=[], description="the service's, if they began meanwhile")
+    is_told: bool = Field(default=False, description="whether its outcome went to the receivers")
+    told_steps: list[int] = Field(default=[], description="the steps whose stall went to them")
+    told_strikes: int = Field(default=0, description="the strikes of a worker that went to them")
+
+
+class Rollout(RolloutReport, RolloutEvidence, RolloutMarks, RolloutProgress, RolloutSetup):
+    """One rollout of one service."""
 
     @property
     def key(self) -> ServiceKey:
@@ -260,6 +288,11 @@ class Rollout(Record):
     def verdict(self) -> RolloutEvent | None:
         """The event that fixed the outcome."""
         return next((e for e in self.events if e.state in ("retiring", "reverting")), None)
+
+    @property
+    def last_share(self) -> float:
+        """The last percentage that the new version had; 0 if it had none."""
+        return next((each.percent for each in self.events[::-1] if each.percent), 0)
 
     @property
     def serves_alone(self) -> bool:

@@ -153,14 +153,11 @@ class TelemetryObserver:
     async def counts(
         self, rollout: Rollout, roster: Roster, since_ms: int, until_ms: int
     ) -> list[Interval]:
-        """Return every interval that begins in a range, and note in the rollout what they lack."""
+        """Return every interval that begins in a range, empty ones too."""
         scope = rollout.namespace, rollout.service, since_ms, until_ms
         counted, own = await self._reader.counts(*scope), None
-        is_proxied = any(each.is_proxied for each in counted.routes or ())
-        rollout.is_proxied |= is_proxied
-        if _is_apportioned(rollout) and is_proxied:
+        if _is_apportioned(rollout) and counted.is_proxied:
             own = await self._reader.series(*scope, side="callee")
-            rollout.cautions["apportioned"] = ""
         starts_ms = range(since_ms, until_ms, limits.ROLLOUT_INTERVAL_MS)
         found = intervals_of(rollout, roster, starts_ms, counted, own)
         if own is None:
@@ -388,14 +385,14 @@ def intervals_of(
         latencies = _latencies(each.cells or {} for each in timed[key])
         return Calls(total, failed, latencies, None if counted.signs is None else most)
 
-    routes = _routes(rollout, roster, counted)
+    routes, is_proxied = _routes(rollout, roster, counted), counted.is_proxied
 
     def interval(start_ms: int) -> Interval:
         end_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
         ends_ms = (until for since, until in counted.gaps if since < end_ms and until > start_ms)
         sides = calls((start_ms, True)), calls((start_ms, False))
         by_route = None if routes is None else routes[start_ms]
-        return Interval(start_ms, *sides, by_route, gap_until_ms=max(ends_ms, default=0))
+        return Interval(start_ms, *sides, by_route, None, max(ends_ms, default=0), is_proxied)
 
     return [*map(interval, starts_ms)]
 

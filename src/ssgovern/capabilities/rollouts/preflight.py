@@ -11,6 +11,7 @@ from itertools import pairwise
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.browsers import survey_gateways
 from ssgovern.capabilities.rollouts.judging.evidence import has_incoming_calls
+from ssgovern.capabilities.rollouts.judging.intervals import aligned
 from ssgovern.capabilities.rollouts.model import (
     ALL,
     AWAITING_ROLLOUT,
@@ -21,7 +22,6 @@ from ssgovern.capabilities.rollouts.model import (
 )
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, alarms_named
 from ssgovern.capabilities.rollouts.states import steering, takeover
-from ssgovern.capabilities.rollouts.states.transitions import aligned
 from ssgovern.capabilities.rules.checking.overlap import hidden_rules
 from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,
@@ -338,6 +338,9 @@ async def _survey_counts(
         failure = UnavailableError(f"a rollout needs call counts: {error.message}")
         failure.retry = Retry.NEVER
         raise failure from None
+    rollout.is_proxied = any(each.is_proxied for each in counts)
+    if any(each.whole for each in counts):
+        rollout.cautions["apportioned"] = ""
     rollout.has_calls = any(map(has_incoming_calls, counts))
     if rollout.has_calls:
         return

@@ -8,11 +8,10 @@ from __future__ import annotations
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import baseline
-from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
 from ssgovern.capabilities.rollouts.judging.tally import Baseline
 from ssgovern.capabilities.rollouts.model import ALL, Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, Roster
-from ssgovern.capabilities.rollouts.states.transitions import aligned
 
 
 class ReaderWatch:

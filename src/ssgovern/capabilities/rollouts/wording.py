@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 from ssgovern.bilingual import COLON, COMMA, SEMICOLON, Language, Text
 from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging.signals import COUNTED, FINDINGS
 from ssgovern.capabilities.rollouts.judging.tally import CallSummary
 from ssgovern.capabilities.rollouts.model import (
     ALARM_WAIT,
@@ -96,8 +97,8 @@ _UNJUDGED = {
 }
 _CAUSES: dict[Cause, Text] = {
     "": Text("", ""),
-    "failing": Text("{new} fails more calls than {old}", "{new} 的失败调用多于 {old}"),
-    "slow": Text("{new} is slower than {old}", "{new} 比 {old} 慢"),
+    "failing": FINDINGS["failing"],
+    "slow": FINDINGS["slow"],
     "instances-lost": Text(
         "instances of {new} have stopped or become unhealthy", "{new} 的实例已停止或变得不健康"
     ),
@@ -114,37 +115,11 @@ _CAUSES: dict[Cause, Text] = {
     "hold": Text("put on hold", "已暂停"),
     "resumed": Text("resumed", "已继续"),
 }
-_SIGNALS = {
-    "failing": _CAUSES["failing"],
-    "slow": _CAUSES["slow"],
-    "silent": Text(
-        "{new} receives calls, but no completed call was reported",
-        "{new} 收到了调用，但没有上报任何已完成的调用",
-    ),
-    "ejected": Text(
-        "callers have ejected instances of {new} from their load balancing",
-        "调用方已把 {new} 的实例从负载均衡中摘除",
-    ),
-    "4xx": Text("{new} answers more calls with 4xx than {old}", "{new} 的 4xx 应答多于 {old}"),
-    "3xx": Text("{new} redirects more calls than {old}", "{new} 重定向的调用多于 {old}"),
-    "dependencies": Text(
-        "{new}'s calls to its dependencies fail more often than {old}'s",
-        "{new} 对其依赖的调用比 {old} 更常失败",
-    ),
-    "error-logs": Text("{new} logs more errors than {old}", "{new} 的错误日志多于 {old}"),
-}
 _ON_ROUTE = Text(" on the route {}", "，路由是 {}")
 _LOST_ROUTE = Text(
     "{new} no longer serves the route {detail}, and answers more unknown paths with 4xx than {old}",
     "{new} 不再提供路由 {detail}，对未知路径返回的 4xx 也多于 {old}",
 )
-_SIGNAL_COUNTS = {
-    "4xx": Text("{} answered with 4xx", "{} 次应答为 4xx"),
-    "3xx": Text("{} redirected", "{} 次被重定向"),
-    "dependencies": Text("{} calls to dependencies failed", "对依赖的调用有 {} 次失败"),
-    "error-logs": Text("{} error log lines", "{} 行错误日志"),
-    "ejected": Text("ejected in {} of its callers' reports", "{} 次处于被摘除状态"),
-}
 _WAITS: dict[Wait, Text] = {
     "": Text("", ""),
     "approval": Text("a second person has to approve the rollout", "需要另一人批准"),
@@ -492,7 +467,7 @@ def steps(rollout: Rollout, language: Language = "en") -> list[str]:
 
 def _cause(rollout: Rollout, event: RolloutEvent, language: Language) -> str:
     """Say why an event happened; empty if it followed the plan."""
-    text = _filled(_SIGNALS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
+    text = _filled(FINDINGS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
     if event.is_shared:
         text = _filled(_SHARED[event.state], rollout, language, "")
     elif event.caller:
@@ -652,9 +627,7 @@ def stop_them(rollout: Rollout, language: Language = "en") -> str:
 def signal_counts(calls: CallSummary, language: Language = "en") -> list[str]:
     """Give the counts behind the other signals that are not zero."""
     found = calls.signs
-    return [
-        text.of(language).format(found[k]) for k, text in _SIGNAL_COUNTS.items() if found.get(k)
-    ]
+    return [text.of(language).format(found[k]) for k, text in COUNTED.items() if found.get(k)]
 
 
 def waiting(rollout: Rollout, language: Language = "en") -> str:
@@ -715,8 +688,8 @@ def counts(
         found += [Text(f"{e.slow} slow", f"{e.slow} 次过慢").of(language)] if e.slow else []
         found += [f"p95 {e.p95_ms:g} ms"] if e.p95_ms else []
         found += signal_counts(e, language)
-        if signal in _SIGNAL_COUNTS and e.signs.get(signal):
-            deciding = _SIGNAL_COUNTS[signal].of(language).format(e.signs[signal])
+        if signal in COUNTED and e.signs.get(signal):
+            deciding = COUNTED[signal].of(language).format(e.signs[signal])
             found = [deciding, *(each for each in found if each != deciding)]
         return comma.join(found)
 

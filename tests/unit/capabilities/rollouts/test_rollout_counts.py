@@ -229,13 +229,13 @@ def test_two_queries_give_the_baselines_of_200_callers(stores: Stores) -> None:
         CallerCounts(SimpleNamespace(if_known=if_known)),
         [Interval(AT_MS, Calls(), Calls())],
     )
-    watch = asyncio.run(reader.watch(rollout, before))
+    watch, caution = asyncio.run(reader.watch(rollout, before))
     assert {k: (e.usual, e.version) for k, e in watch.callers.items()} == dict.fromkeys(
         names[1:], (0.1, "a")
     )
-    assert (len(asked), rollout.cautions) == (2, {})
-    assert not asyncio.run(reader.watch(rollout, before)).callers
-    assert "no-callers" in rollout.cautions
+    assert (len(asked), caution) == (2, "")
+    watch, caution = asyncio.run(reader.watch(rollout, before))
+    assert (watch.callers, caution) == ({}, "no-callers")
 
 
 def test_a_version_that_only_spans_name_is_a_deployment(stores: Stores) -> None:

@@ -12,11 +12,11 @@ from ssgovern.bilingual import LANGUAGES
 from ssgovern.capabilities.rollouts import limits, summary, wording
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
+from ssgovern.capabilities.rollouts.judging.verdict import Seen
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observer import TelemetryObserver
 from ssgovern.capabilities.rollouts.preflight import completed
 from ssgovern.capabilities.rollouts.states import machine
-from ssgovern.capabilities.rollouts.states.transitions import Seen
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.sdk.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.server.api.http.console.rendering import Assets, Renderer

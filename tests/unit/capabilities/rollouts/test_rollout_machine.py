@@ -20,10 +20,10 @@ from ssgovern.capabilities.rollouts.deployments.model import Deployment
 from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, callers
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls
+from ssgovern.capabilities.rollouts.judging.verdict import Seen
 from ssgovern.capabilities.rollouts.model import CriticalAlarm, Rollout, RolloutPlan, RolloutWarning
 from ssgovern.capabilities.rollouts.preflight import completed
 from ssgovern.capabilities.rollouts.states import machine, steering
-from ssgovern.capabilities.rollouts.states.transitions import Seen
 from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
 from ssgovern.capabilities.telemetry.alarms.ledger import (

@@ -1,4 +1,4 @@
-"""Compares a deployed version with the time before it. Pure.
+"""Compares a deployed version with the time before it. No I/O.
 
 It runs the machine of a rollout that has no old instance, in the time of the counts. So the verdict
 does not depend on when they are read.
@@ -12,12 +12,12 @@ from ssgovern.bilingual import in_both
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.deployments import model
 from ssgovern.capabilities.rollouts.judging import baseline
-from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
-from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.callers import CallerInterval, CallerWatch
+from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
+from ssgovern.capabilities.rollouts.judging.verdict import Seen
 from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.states import machine
-from ssgovern.capabilities.rollouts.states.transitions import Seen, aligned
 from ssgovern.model import ServiceKey
 
 _SECOND_LOOK_MS = 120_000
@@ -42,6 +42,7 @@ class DeploymentComparison:
             is_alone=True,
         )
         self.before: list[Interval] = []
+        self.caller_watch: CallerWatch | None = None
         self._has_gap = False
 
     def add(
@@ -75,7 +76,8 @@ class DeploymentComparison:
         is_due = start_ms >= rollout.since_ms + _SECOND_LOOK_MS
         has_calls = interval.new.total or interval.new.count("waiting")
         if rollout.state == "preparing" and (is_due if rollout.strikes else has_calls):
-            machine.advance(rollout, Seen(start_ms, instances, 0, before=self.before))
+            seen = Seen(start_ms, instances, 0, before=self.before)
+            machine.advance(rollout, seen._replace(caller_baselines=self.caller_watch))
         if rollout.state == "watching":
             complete_ms = self.through_ms + limits.ROLLOUT_LAG_MS
             machine.advance(

@@ -17,10 +17,10 @@ from ssgovern.capabilities.rollouts.deployments import model
 from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
 from ssgovern.capabilities.rollouts.deployments.ledger import DeploymentLedger
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
+from ssgovern.capabilities.rollouts.judging.intervals import aligned
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time
 from ssgovern.capabilities.rollouts.preflight import instances_of
-from ssgovern.capabilities.rollouts.states.transitions import aligned
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.instance import version_of
@@ -153,9 +153,9 @@ class DeploymentDriver:
         rollout, reader = comparison.rollout, self._observer.callers
         if until_ms <= rollout.started_ms:
             return []
-        if rollout.caller_watch is None:
-            rollout.caller_watch = await reader.watch(rollout, comparison.before)
-        return await reader.counts(rollout, rollout.caller_watch.callers, since_ms, until_ms)
+        if comparison.caller_watch is None:
+            comparison.caller_watch, _ = await reader.watch(rollout, comparison.before)
+        return await reader.counts(rollout, comparison.caller_watch.callers, since_ms, until_ms)
 
     async def _rest(self, began_s: float) -> None:
         await asyncio.sleep(_REST * (asyncio.get_running_loop().time() - began_s))

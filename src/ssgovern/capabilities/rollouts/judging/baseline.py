@@ -1,4 +1,4 @@
-"""Freezes the calls from before a change, and compares the whole service with them. Pure.
+"""Freezes the calls from before a change, and compares the whole service with them. No I/O.
 
 Side by side, a version that harms the old one too looks sound. A baseline sees that harm, but
 cannot tell it from an outage. So only gross harm counts here, and `evidence` blames a version only
@@ -27,6 +27,8 @@ from ssgovern.capabilities.rollouts.judging.signals import (
 )
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, CallSum, Tally
 
+PROMPT_MS = 3 * limits.ROLLOUT_INTERVAL_MS
+"""A recovery that begins later after a withdrawal says nothing about the new version."""
 _INTERVALS_MAX = limits.ROLLOUT_BASELINE_MS // limits.ROLLOUT_INTERVAL_MS
 _INTERVALS_MIN = 6
 """A shorter time between calls of the new version is only a gap in its small share."""

@@ -1,4 +1,4 @@
-"""Withdraws a version whose callers get worse, to find out whether it is the cause. Pure.
+"""Decides whether the new version is why a caller got worse. It changes only the `CallerWatch`.
 
 Invariants: a version is rolled back only after the same caller has twice recovered promptly without
 it. Every wait for a caller has an end, or asks a person, whose `promote` ends it.
@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import callers, signals
+from ssgovern.capabilities.rollouts.judging.baseline import PROMPT_MS
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch, WatchedCaller
-from ssgovern.capabilities.rollouts.judging.evidence import PROMPT_MS
-from ssgovern.capabilities.rollouts.model import ALL, HarmedCaller, Rollout, Wait
-from ssgovern.capabilities.rollouts.states.transitions import Seen, aligned, decide, wait, withdraw
+from ssgovern.capabilities.rollouts.judging.intervals import aligned
+from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
+from ssgovern.capabilities.rollouts.model import ALL, HarmedCaller, Rollout, Waiting
 
 _WITH_SHIFT, _LATER, _PROVEN = 2, 1, 4
 """The blame for harm that began with a shift, for harm that began later, and for a rollback."""
@@ -33,10 +34,10 @@ def counted_through_ms(rollout: Rollout) -> int | None:
     return max(watch.through_ms, aligned(rollout.shifted_ms))
 
 
-def has_harmed_caller(rollout: Rollout, seen: Seen) -> bool:
-    """Judge the callers' new counts, and withdraw the new version if one of them is worse."""
+def weigh(rollout: Rollout, seen: Seen) -> Verdict | None:
+    """Add the callers' new counts; return a suspicion if one of them is worse."""
     if not (watch := rollout.caller_watch) or not rollout.percent:
-        return False
+        return None
     if watch.shifted_ms != rollout.shifted_ms:
         callers.restart(watch, rollout.shifted_ms, rollout.percent)
     for interval in seen.callers:
@@ -45,7 +46,7 @@ def has_harmed_caller(rollout: Rollout, seen: Seen) -> bool:
     if not _can_withdraw(rollout):
         # Without an experiment, only the timing links a caller to the new version.
         watch.worse = [name for name, each in worse.items() if not each.has_deployed]
-        return False
+        return None
     watch.worse = sorted({*watch.worse, *worse})
     watch.suspects = {
         name: blame
@@ -53,18 +54,17 @@ def has_harmed_caller(rollout: Rollout, seen: Seen) -> bool:
         if not each.relief and (blame := _stake(watch, each))
     }
     if not watch.suspects:
-        return False
+        return None
     watch.withdrawals += 1
     for caller in (worse[name] for name in watch.suspects):
         caller.withdrawals += 1
         caller.relief = caller.relief_from_ms = 0
         caller.without = 0, 0
-    withdraw(rollout, seen.now_ms, "failing")
-    _name(rollout, watch, max(watch.suspects, key=lambda name: worse[name].failed))
-    return True
+    worst = max(watch.suspects, key=lambda name: worse[name].failed)
+    return Verdict("suspicion", caller=_harmed(worst, worse[worst]))
 
 
-def lacks_callers(rollout: Rollout) -> tuple[Wait, str] | None:
+def lacks_callers(rollout: Rollout) -> Waiting | None:
     """Return why the callers keep a step from passing."""
     watch, through_ms = rollout.caller_watch, counted_through_ms(rollout)
     if not watch or through_ms is None or not _can_withdraw(rollout):
@@ -82,18 +82,18 @@ def lacks_callers(rollout: Rollout) -> tuple[Wait, str] | None:
     return None
 
 
-def await_callers(rollout: Rollout, watch: CallerWatch, seen: Seen) -> None:
+def weigh_recovery(rollout: Rollout, watch: CallerWatch, seen: Seen) -> Verdict | Waiting:
     """Watch whether the suspects recover without the new version, and how soon."""
     most = max(watch.callers[name].withdrawals for name in watch.suspects)
     if most >= _OWN_WITHDRAWALS_MAX or watch.withdrawals >= _WITHDRAWALS_MAX:
-        wait(rollout, "calls", "caller-again")
-        return
+        return "calls", "caller-again"
     withdrawn_ms = next((e.time_ms for e in rollout.events[::-1] if e.caller), rollout.since_ms)
-    for start_ms, calls in seen.callers:
+    for start_ms, calls, _ in seen.callers:
         watch.through_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
         for name, stake in [*watch.suspects.items()]:
             caller = watch.callers[name]
-            if callers.has_recovered(caller, start_ms, calls.get(name, {})):
+            callers.add_withdrawn(caller, start_ms, calls.get(name, {}))
+            if caller.is_relieved and start_ms > caller.relief_from_ms:
                 # A quiet caller may look well by chance just before the withdrawal.
                 is_prompt = caller.relief_from_ms <= withdrawn_ms + PROMPT_MS
                 is_prompt &= start_ms > withdrawn_ms
@@ -107,16 +107,8 @@ def await_callers(rollout: Rollout, watch: CallerWatch, seen: Seen) -> None:
                 continue
             del watch.suspects[name]
             if caller.blame >= _PROVEN:
-                decide(rollout, "reverting", seen.now_ms, "failing")
-                _name(rollout, watch, name)
-                return
-    wait(rollout, "calls", "caller-recovery")
-
-
-def accept(watch: CallerWatch) -> None:
-    """Stop judging the suspects, because a person has accepted their state."""
-    watch.callers = {name: e for name, e in watch.callers.items() if name not in watch.suspects}
-    watch.suspects = {}
+                return Verdict("proof", caller=_harmed(name, caller))
+    return "calls", "caller-recovery"
 
 
 def _can_withdraw(rollout: Rollout) -> bool:
@@ -137,11 +129,8 @@ def _stake(watch: CallerWatch, caller: WatchedCaller) -> int:
     return _LATER if caller.blame or watch.withdrawals < _LATE_WITHDRAWALS_MAX else 0
 
 
-def _name(rollout: Rollout, watch: CallerWatch, name: str) -> None:
-    """Put a caller's figures into the last event, in place of the versions'."""
-    caller, event = watch.callers[name], rollout.events[-1]
-    event.new = event.old = None
-    event.caller = HarmedCaller(
+def _harmed(name: str, caller: WatchedCaller) -> HarmedCaller:
+    return HarmedCaller(
         service=name,
         since_ms=caller.worse_from_ms,
         calls=caller.calls,

@@ -1,7 +1,7 @@
-"""Compares the failures of each direct caller with its own baseline. Pure.
+"""Compares the failures of each direct caller with its own baseline. No I/O.
 
 Among hundreds of callers, one is always failing for reasons of its own. So a worse caller proves
-nothing: `states/caller_blame.py` blames a version only if the harm comes and goes with it (ADR 83).
+nothing: `caller_blame` blames a version only if the harm comes and goes with it (ADR 83).
 """
 
 from __future__ import annotations
@@ -38,6 +38,8 @@ class CallerInterval(NamedTuple):
     start_ms: int
     calls: Mapping[str, Mapping[str, Calls]]
     """By caller, and by the caller's version."""
+    is_counted: bool = True
+    """False if a collector is too old to count them."""
 
 
 @dataclass(slots=True)
@@ -88,6 +90,11 @@ class WatchedCaller:
     def is_worse(self) -> bool:
         """Whether it clearly fails more calls than in its baseline."""
         return bool(self.scores) and signals.mean(self.scores) >= signals.STRIKE
+
+    @property
+    def is_relieved(self) -> bool:
+        """Whether it is clearly back at its baseline."""
+        return self.relief >= _RELIEF
 
     @property
     def was_well(self) -> bool:
@@ -148,16 +155,16 @@ def add(watch: CallerWatch, interval: CallerInterval) -> None:
     """Add an interval in which the new version has traffic."""
     watch.through_ms = interval.start_ms + limits.ROLLOUT_INTERVAL_MS
     for name, caller in watch.callers.items():
-        if (calls := _counted(caller, interval.calls.get(name, {}))).total:
+        if (calls := _choose_version(caller, interval.calls.get(name, {}))).total:
             _maybe_end_outage(caller, calls)
             _add_calls(caller, interval.start_ms, calls)
 
 
-def has_recovered(caller: WatchedCaller, start_ms: int, by_version: Mapping[str, Calls]) -> bool:
-    """Add an interval after a withdrawal; return whether the caller is back at its baseline."""
-    calls = _counted(caller, by_version)
+def add_withdrawn(caller: WatchedCaller, start_ms: int, by_version: Mapping[str, Calls]) -> None:
+    """Add an interval after a withdrawal."""
+    calls = _choose_version(caller, by_version)
     caller.without = caller.without[0] + calls.total, caller.without[1] + calls.failed
-    return _is_relieved(caller, start_ms, calls) and start_ms > caller.relief_from_ms
+    _add_relief(caller, start_ms, calls)
 
 
 def _maybe_end_outage(caller: WatchedCaller, calls: Calls) -> None:
@@ -170,7 +177,9 @@ def _maybe_end_outage(caller: WatchedCaller, calls: Calls) -> None:
 
 
 def _add_calls(caller: WatchedCaller, start_ms: int, calls: Calls) -> None:
-    if caller.scores and _is_relieved(caller, start_ms, calls):
+    if caller.scores:
+        _add_relief(caller, start_ms, calls)
+    if caller.scores and caller.is_relieved:
         # The failures have ended although the new version still has its traffic.
         caller.is_noisy |= caller.is_in_doubt
         caller.scores = []
@@ -188,17 +197,16 @@ def _add_calls(caller: WatchedCaller, start_ms: int, calls: Calls) -> None:
     caller.failed += calls.failed
 
 
-def _is_relieved(caller: WatchedCaller, start_ms: int, calls: Calls) -> bool:
+def _add_relief(caller: WatchedCaller, start_ms: int, calls: Calls) -> None:
     """Add calls to the evidence that a worse caller is back at its baseline."""
     well, worse = (min(max(each, 0.005), 0.995) for each in (caller.normal, caller.share))
     gain = calls.failed * math.log(well / worse)
     gain += (calls.total - calls.failed) * math.log((1 - well) / (1 - worse))
     caller.relief = round(max(0.0, caller.relief + min(gain, _RELIEF)), 2)
     caller.relief_from_ms = (caller.relief_from_ms or start_ms) if caller.relief else 0
-    return caller.relief >= _RELIEF
 
 
-def _counted(caller: WatchedCaller, by_version: Mapping[str, Calls]) -> Calls:
+def _choose_version(caller: WatchedCaller, by_version: Mapping[str, Calls]) -> Calls:
     """Leave out a caller's own new version, for as long as its old one has calls to judge by."""
     old, whole = by_version.get(caller.version, Calls()), _sum(by_version.values())
     caller.has_deployed = 4 * old.total < whole.total

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
+from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging.signals import Signal, SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum, Tally
 
@@ -36,6 +37,8 @@ class Interval(NamedTuple):
     """Both versions' calls, if a proxy knows more about them together than about each."""
     gap_until_ms: int = 0
     """If counts may be missing because of a collector, the end of that period; otherwise 0."""
+    is_proxied: bool = False
+    """Whether a gateway or a proxy has counted calls to the service."""
 
     def of_both(self) -> Calls:
         """Return the calls to the whole service."""
@@ -107,3 +110,8 @@ def traded(signal: Signal, new: CallSum, old: CallSum) -> float:
         return 0.0
     new_share, old_share = (sum(map(e.bad, signal.better_than)) / e.calls for e in (new, old))
     return max(0.0, old_share - new_share)
+
+
+def aligned(time_ms: int) -> int:
+    """Return the start of the interval that a time is in."""
+    return time_ms - time_ms % limits.ROLLOUT_INTERVAL_MS

@@ -1,4 +1,4 @@
-"""Adds intervals to a tally, and decides whether they speak against the new version. Pure.
+"""Adds intervals to a tally, and decides whether they speak against the new version. No I/O.
 
 Every signal is tested on the totals, and every outcome also on each route (`routes`). A score is
 the product of a test's evidence over the intervals, and restarts from 1 (a CUSUM).
@@ -49,7 +49,7 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> Strike | None
     warm_up.note_instances(tally, given.new_instances)
     unknown = routes.add(tally, interval, given)
     usual = _usual(tally)
-    new, old = _compared(tally, interval, usual, unknown, given)
+    new, old = _count_slow(tally, interval, usual, unknown, given)
     skipped = {*given.ignored, *(() if _has_signs(tally, interval) else signals.COUNTED)}
     skipped |= {"ejected"} if tally.is_ejection_shared else set()
     expected = _expected(tally, interval, usual, given)
@@ -69,12 +69,11 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> Strike | None
         if signals.mean(scores) < signals.STRIKE:
             continue
         route = routes.to_blame(tally, signal.name)
-        if signal.name != "slow" or not warm_up.excuses(tally, route or warm_up.TOTALS, given):
+        if signal.name != "slow" or not warm_up.is_excused(tally, route or warm_up.TOTALS, given):
             return Strike(signal.name, route)
+        warm_up.note_excuse(tally, given)
         tally.set_scores(signal.name, signals.kept_below(scores, signals.STRIKE))
-    if _is_silent(tally, interval, usual, given, expected):
-        return Strike("silent")
-    return routes.strike(tally, given)
+    return _weigh_silence(tally, interval, usual, given, expected) or routes.weigh(tally, given)
 
 
 def is_calm(tally: Tally, enough: int, but_for: Collection[SignalName] = ()) -> bool:
@@ -166,10 +165,10 @@ def _usual(tally: Tally) -> CallSum:
     return tally.old
 
 
-def _compared(
+def _count_slow(
     tally: Tally, interval: Interval, usual: CallSum, unknown: RouteCalls, given: Circumstances
 ) -> tuple[CallSum, CallSum]:
-    """Return an interval's new calls, and those to compare them with.
+    """Count an interval's slow calls; return its new calls, and those to compare them with.
 
     On a route that the old version does not serve, only failures count. So do 4xx if they may be
     the answers to a route that the new version has lost.
@@ -237,10 +236,10 @@ def _expected(tally: Tally, interval: Interval, usual: CallSum, given: Circumsta
     return usual.calls / tally.baseline_intervals if is_steady else 0.0
 
 
-def _is_silent(
+def _weigh_silence(
     tally: Tally, interval: Interval, usual: CallSum, given: Circumstances, expected: float
-) -> bool:
-    """Whether calls are sent to the new version and none ends, while the old version's did."""
+) -> Strike | None:
+    """Count the calls that the new version should have completed; strike if too many are late."""
     ended = interval.new.total
     # Do not expect the calls that got 4xx, because they may be from a scanner that has stopped.
     expected *= usual.served / (usual.calls or 1)
@@ -252,12 +251,13 @@ def _is_silent(
     )
     if not is_idle or interval.new.count("ejected"):
         tally.silent_ms, tally.missed = 0, 0
-        return False
+        return None
     if "silent" in given.ignored or not (usual.calls or is_stuck):
-        return False
+        return None
     if overdue := max(waiting, expected - _ENDED_WEIGHT * ended):
         tally.silent_ms += limits.ROLLOUT_INTERVAL_MS
         tally.missed += overdue
     # The first long polls and streams of a sound version end late too.
     patience_ms = max(_SILENCE_MS_MIN, given.patience_ms, math.ceil(2 * usual.p95_ms))
-    return tally.missed >= _MISSED_CALLS and tally.silent_ms >= patience_ms
+    is_silent = tally.missed >= _MISSED_CALLS and tally.silent_ms >= patience_ms
+    return Strike("silent") if is_silent else None

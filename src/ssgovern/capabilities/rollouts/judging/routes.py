@@ -1,4 +1,4 @@
-"""Compares the two versions route by route. Pure.
+"""Compares the two versions route by route. It changes only the `Tally`.
 
 A rare route has too few calls in one interval to compare them with each other. So each new call is
 tested against the odds that the old version has shown on that route. These odds rise at once when
@@ -49,7 +49,7 @@ _DOUBT_STEPS = 5
 
 def add_history(tally: Tally, interval: Interval) -> None:
     """Add the old version's calls from before the rollout."""
-    rows, _ = _rows(tally, interval)
+    rows, _ = _add_rows(tally, interval)
     for key, calls in rows.items():
         _add_old(tally.routes[key], calls.old)
 
@@ -57,7 +57,7 @@ def add_history(tally: Tally, interval: Interval) -> None:
 def add(tally: Tally, interval: Interval, given: Circumstances) -> RouteCalls:
     """Add and score an interval. Return its calls to routes that the old version does not serve."""
     tally.routes_from_ms = tally.routes_from_ms or interval.start_ms
-    rows, unknown = _rows(tally, interval)
+    rows, unknown = _add_rows(tally, interval)
     is_baseline = bool(tally.baseline_until_ms)
     slowness = SLOW_WHILE_COLD if given.is_cold(tally) else SLOW_ON_ROUTE
     limits_ms = {
@@ -88,12 +88,13 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> RouteCalls:
     return unknown
 
 
-def strike(tally: Tally, given: Circumstances) -> Strike | None:
-    """Return the signal and the route by which the new version must lose its traffic."""
+def weigh(tally: Tally, given: Circumstances) -> Strike | None:
+    """Lower the scores that a warm-up excuses; return a strike if another is high enough."""
     # Each route is one more chance of a false strike, so the score needed grows with their number.
     needed = signals.STRIKE * max(1, len(tally.routes) - 1)
     for key, signal, score in sorted(_scores(tally), key=lambda each: -each[2]):
-        if score >= needed and signal == "slow" and warm_up.excuses(tally, key, given):
+        if score >= needed and signal == "slow" and warm_up.is_excused(tally, key, given):
+            warm_up.note_excuse(tally, given)
             scores = tally.routes[key].scores
             scores[signal] = signals.kept_below(scores[signal], needed)
         elif score >= needed and (blamed := key or next(iter(missing(tally)), "")):
@@ -145,8 +146,8 @@ def _scores(tally: Tally) -> Iterator[tuple[str, SignalName, float]]:
 # --- counting ------------------------------------------------------------------------------
 
 
-def _rows(tally: Tally, interval: Interval) -> tuple[dict[str, RouteCalls], RouteCalls]:
-    """Return an interval's calls for each row of the table, and the sum of all other routes."""
+def _add_rows(tally: Tally, interval: Interval) -> tuple[dict[str, RouteCalls], RouteCalls]:
+    """Add new routes to the table; return the calls of each row, and those of all other routes."""
     rows, new, old = dict[str, RouteCalls](), CallSum(), CallSum()
     if not interval.routes:
         return rows, RouteCalls("")

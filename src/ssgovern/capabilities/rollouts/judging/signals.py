@@ -9,7 +9,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable
+from functools import partial
 from typing import Literal, NamedTuple
+
+from ssgovern.bilingual import Text
 
 SignalName = Literal[
     "failing", "ejected", "4xx", "3xx", "dependencies", "error-logs", "slow", "silent"
@@ -69,11 +72,15 @@ class Floors(NamedTuple):
 
 
 class Signal(NamedTuple):
-    """One way in which a version can be worse, with its test and its thresholds."""
+    """One way in which a version can be worse, with its words, its test and its thresholds."""
 
     name: SignalName
+    finding: Text
+    """How a verdict words it. `{new}` and `{old}` are the versions."""
     test: Callable[[Signal, Comparison], Evidence | None]
     """Judges the totals of an interval. It returns None if the interval shows nothing."""
+    count: Text | None = None
+    """If collectors count its events under its name, the words for a number of them."""
     tolerated: float = 1.5
     """How many times the old version's share of bad events is no fault."""
     evidence_max: float = 30.0
@@ -87,6 +94,8 @@ class Signal(NamedTuple):
     """Whether scanners or timers cause such events, which grow with instances and not calls."""
     is_outcome: bool = False
     """Whether each call ends this way or not. Outcomes are also compared route by route."""
+    is_normal_at_start: bool = False
+    """Whether every version has such events while it starts."""
     better_than: tuple[SignalName, ...] = ()
     """An event does not count if it replaces one of these outcomes of the old version."""
 
@@ -175,33 +184,86 @@ def _more_per_instance(signal: Signal, seen: Comparison) -> Evidence:
     return [signal.evidence_max if differs else signal.below_floor] * len(GUESSES)
 
 
-_STATUS = Signal(
-    "4xx",
-    _instead_of_answers,
+_status = partial(
+    Signal,
+    test=_instead_of_answers,
     evidence_max=17.0,
     floors=Floors(0.01, 0.1, 0.5),
     below_floor=0.9,
     is_per_instance=True,
     is_outcome=True,
 )
-_ERRORS = Signal(
-    "error-logs",
-    _more_than_its_share,
+_errors = partial(
+    Signal,
+    test=_more_than_its_share,
     evidence_max=17.0,
     floors=Floors(0.02, 0.02, 0.5),
     below_floor=FADING,
     is_per_instance=True,
+    is_normal_at_start=True,
 )
 SIGNALS = (
-    Signal("failing", _more_than_its_share, grave_calls=5, is_outcome=True),
-    Signal("ejected", _more_per_instance, tolerated=_CLEARLY, evidence_max=8.0, below_floor=0.5),
-    _STATUS._replace(name="4xx", better_than=("failing",)),
-    _STATUS._replace(name="3xx", better_than=("failing", "4xx")),
-    _ERRORS._replace(name="dependencies"),
-    _ERRORS._replace(name="error-logs"),
-    Signal("slow", _more_than_its_share, 2.0, floors=Floors(TAIL, TAIL, TAIL), is_outcome=True),
+    Signal(
+        "failing",
+        Text("{new} fails more calls than {old}", "{new} 的失败调用多于 {old}"),
+        test=_more_than_its_share,
+        grave_calls=5,
+        is_outcome=True,
+    ),
+    Signal(
+        "ejected",
+        Text(
+            "callers have ejected instances of {new} from their load balancing",
+            "调用方已把 {new} 的实例从负载均衡中摘除",
+        ),
+        count=Text("ejected in {} of its callers' reports", "{} 次处于被摘除状态"),
+        test=_more_per_instance,
+        tolerated=_CLEARLY,
+        evidence_max=8.0,
+        below_floor=0.5,
+    ),
+    _status(
+        "4xx",
+        Text("{new} answers more calls with 4xx than {old}", "{new} 的 4xx 应答多于 {old}"),
+        count=Text("{} answered with 4xx", "{} 次应答为 4xx"),
+        better_than=("failing",),
+    ),
+    _status(
+        "3xx",
+        Text("{new} redirects more calls than {old}", "{new} 重定向的调用多于 {old}"),
+        count=Text("{} redirected", "{} 次被重定向"),
+        better_than=("failing", "4xx"),
+    ),
+    _errors(
+        "dependencies",
+        Text(
+            "{new}'s calls to its dependencies fail more often than {old}'s",
+            "{new} 对其依赖的调用比 {old} 更常失败",
+        ),
+        count=Text("{} calls to dependencies failed", "对依赖的调用有 {} 次失败"),
+    ),
+    _errors(
+        "error-logs",
+        Text("{new} logs more errors than {old}", "{new} 的错误日志多于 {old}"),
+        count=Text("{} error log lines", "{} 行错误日志"),
+    ),
+    Signal(
+        "slow",
+        Text("{new} is slower than {old}", "{new} 比 {old} 慢"),
+        test=_more_than_its_share,
+        tolerated=2.0,
+        floors=Floors(TAIL, TAIL, TAIL),
+        is_outcome=True,
+    ),
 )
 """The first that strikes is named. `silent` has no events to compare; see `judge`."""
 OUTCOMES = tuple(each for each in SIGNALS if each.is_outcome)
-COUNTED: tuple[SignalName, ...] = ("4xx", "3xx", "dependencies", "error-logs", "ejected")
-"""The signals that collectors count besides the calls."""
+COUNTED = {e.name: e.count for e in sorted(SIGNALS, key=lambda e: e.name == "ejected") if e.count}
+"""The signals that collectors count besides the calls, in the order in which they are shown."""
+FINDINGS: dict[str, Text] = {
+    **{each.name: each.finding for each in SIGNALS},
+    "silent": Text(
+        "{new} receives calls, but no completed call was reported",
+        "{new} 收到了调用，但没有上报任何已完成的调用",
+    ),
+}

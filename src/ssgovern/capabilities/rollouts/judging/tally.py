@@ -1,4 +1,4 @@
-"""The counts and the scores that a rollout stores. Pure.
+"""The counts and the scores that a rollout stores.
 
 This is a stored schema: fields may be added, and keep their meaning. `judge` fills it.
 """

@@ -1,4 +1,4 @@
-"""Tells instances that are warming up from slow ones, by the trend of their slow calls. Pure.
+"""Tells instances that are warming up from slow ones, by the trend of their slow calls. No I/O.
 
 A cache fills with calls and not with time, so the trend is measured in calls.
 """
@@ -36,16 +36,18 @@ def add(tally: Tally, key: str, calls: int, slow: int) -> None:
     tally.trends[key] = parts
 
 
-def excuses(tally: Tally, key: str, given: Circumstances) -> bool:
-    """Whether slow calls are no strike for now. Records the first share at which that happens."""
+def is_excused(tally: Tally, key: str, given: Circumstances) -> bool:
+    """Whether slow calls are no strike for now."""
     if given.step_ms is None or given.step_ms >= _FALLING_MS:
         return False
     parts = tally.trends.get(key, [])
     is_unclear = _sum(parts)[0] < given.trend_calls * given.new_instances
-    if _is_falling(parts) or (is_unclear and given.step_ms < _UNCLEAR_MS and not given.was_slow):
-        tally.warming_share = tally.warming_share or given.share
-        return True
-    return False
+    return _is_falling(parts) or (is_unclear and given.step_ms < _UNCLEAR_MS and not given.was_slow)
+
+
+def note_excuse(tally: Tally, given: Circumstances) -> None:
+    """Record the first share at which slow calls were excused."""
+    tally.warming_share = tally.warming_share or given.share
 
 
 def _is_falling(parts: Sequence[tuple[int, int]]) -> bool:

@@ -1,31 +1,21 @@
-"""A rollout without a healthy old instance, as after a rolling update or a crash. Pure."""
+"""A rollout without a healthy old instance, as after a rolling update or a crash. No I/O."""
 
 from __future__ import annotations
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import baseline
-from ssgovern.capabilities.rollouts.judging.caller_blame import has_harmed_caller
-from ssgovern.capabilities.rollouts.judging.evidence import (
-    QUIET_STEPS,
-    STALLED_MS,
-    has_incoming_calls,
-    has_struck,
-    lacks,
-)
-from ssgovern.capabilities.rollouts.model import (
-    ALL,
-    Rollout,
-)
+from ssgovern.capabilities.rollouts.judging import evidence
+from ssgovern.capabilities.rollouts.judging.gates import QUIET_STEPS, STALLED_MS, lacks
+from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.model import ALL, Rollout
 from ssgovern.capabilities.rollouts.states.transitions import (
     PAUSE_MS_MIN,
-    Seen,
+    act_on,
     add_kept_out,
-    aligned,
     await_instances,
     decide,
     enter,
+    maybe_renew_lease,
     prepare,
-    reset_judge,
     wait,
 )
 
@@ -38,14 +28,16 @@ def had_share(rollout: Rollout) -> bool:
     return any(each.state == "shifting" for each in rollout.events)
 
 
-def is_left_alone(rollout: Rollout, now_ms: int) -> bool:
-    """Whether the new instances have replaced the old ones before they had won."""
+def time_replacement(rollout: Rollout, now_ms: int) -> None:
+    """Record since when the new instances have replaced the old ones without having won."""
     is_struck_worker = rollout.is_worker and rollout.strikes
-    if not rollout.serves_alone or rollout.percent == ALL or is_struck_worker:
-        rollout.alone_since_ms = 0
-        return False
-    rollout.alone_since_ms = rollout.alone_since_ms or now_ms
-    return now_ms - rollout.alone_since_ms >= _ALONE_MS
+    is_replaced = rollout.serves_alone and rollout.percent != ALL and not is_struck_worker
+    rollout.alone_since_ms = (rollout.alone_since_ms or now_ms) if is_replaced else 0
+
+
+def is_left_alone(rollout: Rollout, now_ms: int) -> bool:
+    """Whether the old instances have been gone for longer than a restart takes."""
+    return 0 < rollout.alone_since_ms <= now_ms - _ALONE_MS
 
 
 def go_alone(rollout: Rollout, now_ms: int) -> None:
@@ -67,18 +59,14 @@ def proceed_alone(rollout: Rollout, seen: Seen) -> None:
     elif seen.old and (rollout.percent or seen.new >= rollout.wanted_new):
         rollout.is_alone, rollout.percent, rollout.alone_since_ms = False, 0, 0
         rollout.old_instances = rollout.wanted_old = max(seen.old, rollout.old_instances)
-        reset_judge(rollout, now_ms)
+        evidence.begin_try(rollout, now_ms)
         prepare(rollout, rollout.step if is_forced else 0, now_ms)
     elif rollout.state == "watching":
         _watch_alone(rollout, seen)
     elif seen.new and seen.before and not is_forced:
         from_ms = now_ms + (PAUSE_MS_MIN if rollout.strikes else 0)
-        calls = rollout.tally.warming_calls
-        rollout.tally = baseline.tally_against(seen.before, aligned(from_ms))
-        rollout.tally.earlier_calls, rollout.step_from_calls = calls, 0
-        rollout.has_calls |= any(map(has_incoming_calls, seen.before))
+        evidence.begin_in_place(rollout, seen.before, from_ms)
         rollout.percent, rollout.shifted_ms = ALL, from_ms
-        rollout.gaps_ms, rollout.is_in_gap = 0, False
         enter(rollout, "watching", now_ms)
     elif seen.new < rollout.wanted_new:
         await_instances(rollout, now_ms)
@@ -92,7 +80,9 @@ def proceed_alone(rollout: Rollout, seen: Seen) -> None:
 
 def _watch_alone(rollout: Rollout, seen: Seen) -> None:
     now_ms, plan = seen.now_ms, rollout.plan
-    if has_harmed_caller(rollout, seen) or has_struck(rollout, seen):
+    maybe_renew_lease(rollout, seen)
+    if verdict := evidence.weigh(rollout, seen):
+        act_on(rollout, verdict, now_ms)
         return
     deadline_ms = rollout.shifted_ms + 1000 * max(plan.watch_s, QUIET_STEPS * plan.step_s)
     lacking = lacks(rollout, seen.doubtful if had_share(rollout) else None)

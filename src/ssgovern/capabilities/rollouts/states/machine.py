@@ -1,4 +1,4 @@
-"""A rollout's state machine. Pure: what the driver saw comes in, and the rollout changes.
+"""A rollout's state machine. What the driver saw comes in, and the rollout's progress changes.
 
 The machine has no effects. Rules, marks and trials are derived from its state (`steering`), so a
 driver can take over at any point.
@@ -14,39 +14,26 @@ from __future__ import annotations
 from typing import Literal
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import baseline, caller_blame
-from ssgovern.capabilities.rollouts.judging.evidence import (
+from ssgovern.capabilities.rollouts.judging import caller_blame, evidence
+from ssgovern.capabilities.rollouts.judging.gates import (
     QUIET_STEPS,
     STALLED_MS,
-    await_recovery,
-    has_harmed_both,
-    has_harmed_reader,
-    has_struck,
     lacks,
     lacks_readers,
 )
-from ssgovern.capabilities.rollouts.model import (
-    ALARM_WAIT,
-    ALL,
-    Cause,
-    Rollout,
-)
-from ssgovern.capabilities.rollouts.states.in_place import (
-    go_alone,
-    had_share,
-    is_left_alone,
-    proceed_alone,
-)
+from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
+from ssgovern.capabilities.rollouts.model import ALARM_WAIT, ALL, Cause, Rollout
+from ssgovern.capabilities.rollouts.states import in_place
 from ssgovern.capabilities.rollouts.states.transitions import (
     PAUSE_MS_MIN,
-    Seen,
+    act_on,
     await_instances,
     decide,
     enter,
     keep_out,
+    maybe_renew_lease,
     note,
     prepare,
-    reset_judge,
     retry,
     shift,
     wait,
@@ -55,7 +42,6 @@ from ssgovern.capabilities.rollouts.states.transitions import (
 from ssgovern.errors import NotFoundError, RevisionConflictError
 
 Command = Literal["approve", "promote", "promote-all", "hold", "abort"]
-_TESTS = has_struck, has_harmed_both, has_harmed_reader, caller_blame.has_harmed_caller
 _NOTHING_MS = 60_000
 """A worker's step is stalled after this long if there is nothing to judge by."""
 
@@ -68,11 +54,11 @@ def propose(rollout: Rollout, now_ms: int, by: str) -> None:
 
 def begin(rollout: Rollout, now_ms: int, by: str, cause: Cause = "") -> None:
     """Start a rollout that needs no further approval."""
-    rollout.baseline_from_ms = now_ms - limits.ROLLOUT_BASELINE_MS
+    evidence.exclude_before(rollout, now_ms - limits.ROLLOUT_BASELINE_MS)
     rollout.wanted_old = rollout.old_instances if rollout.old_versions or rollout.plan.config else 0
     rivals = (rollout.plan.to, *rollout.old_versions)
     rollout.kept_out = [each for each in rollout.kept_out if each not in rivals]
-    reset_judge(rollout, now_ms)
+    evidence.begin_try(rollout, now_ms)
     enter(rollout, "starting", now_ms, cause, by=by)
 
 
@@ -108,26 +94,35 @@ def advance(rollout: Rollout, seen: Seen) -> None:
     assert rollout.state != "proposed", "nobody drives a rollout before its approval"
     wait(rollout, "")
     keep_out(rollout)
-    if rollout.baseline is None and seen.before is not None:
-        rollout.baseline = baseline.frozen(seen.before)
+    evidence.note(rollout, seen)
     if rollout.state in ("retiring", "reverting"):
         _leave(rollout, seen)
     elif rollout.is_decided:
         return
     # A hotfix for a version that is down begins under the very alarms that it is to end.
-    elif seen.veto is not None and (not rollout.is_alone or had_share(rollout)):
+    elif seen.veto is not None and (not rollout.is_alone or in_place.had_share(rollout)):
         decide(rollout, "reverting", seen.now_ms, *seen.veto)
     elif rollout.is_alone:
-        proceed_alone(rollout, seen)
-    elif is_left_alone(rollout, seen.now_ms):
-        go_alone(rollout, seen.now_ms)
+        in_place.proceed_alone(rollout, seen)
+    else:
+        _advance_side_by_side(rollout, seen)
+
+
+def _advance_side_by_side(rollout: Rollout, seen: Seen) -> None:
+    in_place.time_replacement(rollout, seen.now_ms)
+    if in_place.is_left_alone(rollout, seen.now_ms):
+        in_place.go_alone(rollout, seen.now_ms)
     elif rollout.state == "withdrawn":
         _pause(rollout, seen)
     elif rollout.percent and seen.now_ms >= rollout.until_ms:
         # Callers have fallen back by their own clocks. That is no fault of the new version.
         withdraw(rollout, seen.now_ms, "unjudged")
-    elif not any(test(rollout, seen) for test in _TESTS):
-        _proceed(rollout, seen)
+    else:
+        maybe_renew_lease(rollout, seen)
+        if verdict := evidence.weigh(rollout, seen):
+            act_on(rollout, verdict, seen.now_ms)
+        else:
+            _proceed(rollout, seen)
 
 
 def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
@@ -157,11 +152,8 @@ def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
     elif command == "promote" and rollout.is_on_hold:
         rollout.is_on_hold, rollout.since_ms = False, now_ms
         note(rollout, now_ms, "resumed", by=by)
-    elif command == "promote" and rollout.baseline and rollout.awaits_recovery:
-        rollout.baseline = baseline.renewed(rollout.baseline)
-        retry(rollout, now_ms, "resumed", by)
-    elif command == "promote" and rollout.caller_watch and rollout.awaits_callers:
-        caller_blame.accept(rollout.caller_watch)
+    elif command == "promote" and (rollout.awaits_recovery or rollout.awaits_callers):
+        evidence.accept_harm(rollout)
         retry(rollout, now_ms, "resumed", by)
     elif command == "promote" and rollout.awaits_alarm:
         rollout.accepted_episode = rollout.critical[-1].episode
@@ -231,10 +223,10 @@ def _promote(rollout: Rollout, now_ms: int, by: str, *, to_the_end: bool) -> Non
     if rollout.percent == ALL:
         decide(rollout, "retiring", now_ms, "promoted", by=by)
         return
-    if rollout.baseline and rollout.awaits_recovery:
-        rollout.baseline = baseline.renewed(rollout.baseline)
+    if rollout.awaits_recovery:
+        evidence.accept_harm(rollout)
     if rollout.state == "withdrawn":
-        reset_judge(rollout, now_ms)
+        evidence.begin_try(rollout, now_ms)
     step = len(rollout.plan.steps) - 1 if to_the_end else rollout.step + 1
     prepare(rollout, step, now_ms, "promoted", by)
 
@@ -286,9 +278,13 @@ def _pause(rollout: Rollout, seen: Seen) -> None:
     if seen.blind:
         wait(rollout, "counts", seen.blind)
     elif rollout.baseline and rollout.awaits_recovery:
-        await_recovery(rollout, rollout.baseline, seen)
+        wait(rollout, *evidence.weigh_recovery(rollout, rollout.baseline, seen))
     elif rollout.caller_watch and rollout.awaits_callers:
-        caller_blame.await_callers(rollout, rollout.caller_watch, seen)
+        outcome = caller_blame.weigh_recovery(rollout, rollout.caller_watch, seen)
+        if isinstance(outcome, Verdict):
+            act_on(rollout, outcome, seen.now_ms)
+        else:
+            wait(rollout, *outcome)
     elif seen.now_ms - rollout.since_ms < max(PAUSE_MS_MIN, 500 * rollout.plan.step_s):
         wait(rollout, "time")
     elif not rollout.is_on_hold:

@@ -1,4 +1,4 @@
-"""Derives from a rollout's state the route rule, the marks on instances, and the trial. Pure.
+"""Derives from a rollout's state the route rule, the marks on instances, and the trial. No I/O.
 
 The driver compares these with what is stored in every round, so an interrupted change is completed
 by whichever driver comes next.
@@ -92,6 +92,12 @@ def losers(rollout: Rollout, sides: Sides) -> list[Instance]:
     if rollout.plan.config or rollout.is_tidy:
         return []
     return sides.old if rollout.state in PROMOTED else sides.new
+
+
+def note_applied(rollout: Rollout, instances: Sequence[Instance]) -> None:
+    """Record that the route, the marks and the trial are as the state calls for."""
+    rollout.admitted = []
+    rollout.is_tidy |= rollout.is_over and not losers(rollout, sides_of(rollout, instances))
 
 
 class Mark(NamedTuple):

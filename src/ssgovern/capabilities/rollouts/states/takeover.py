@@ -1,4 +1,4 @@
-"""A rollout in the place of a team's own route to a version, and the hold that follows it. Pure.
+"""A rollout in the place of a team's own route to a version, and the hold that follows it. No I/O.
 
 The team's document is never changed. The rollout's rules go just before the team's rule, and leave
 out the calls that the team's earlier rules match.

@@ -1,14 +1,16 @@
-"""The single changes of a rollout's state, among which `machine` chooses. Pure."""
+"""The single changes of a rollout's progress, among which `machine` chooses. No I/O.
+
+`act_on` is the only place where a verdict of the judge becomes a transition.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
-from typing import NamedTuple
+from collections.abc import Sequence
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
-from ssgovern.capabilities.rollouts.judging.intervals import Interval
-from ssgovern.capabilities.rollouts.judging.tally import Baseline, Tally
+from ssgovern.capabilities.rollouts.judging import evidence
+from ssgovern.capabilities.rollouts.judging.tally import Tally
+from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
 from ssgovern.capabilities.rollouts.model import (
     ALL,
     ROLLED_BACK,
@@ -19,37 +21,40 @@ from ssgovern.capabilities.rollouts.model import (
     Wait,
 )
 
+_STRIKES_MAX = 2
 PAUSE_MS_MIN = 2 * limits.ROLLOUT_INTERVAL_MS
 """So that no call of the first try is counted in the second."""
 
 
-class Seen(NamedTuple):
-    """What the driver observed in one round."""
+def act_on(rollout: Rollout, verdict: Verdict, now_ms: int) -> None:
+    """Withdraw or roll back the new version, and record the verdict's reasons in the event."""
+    if verdict.kind == "strike":
+        rollout.strikes += 1
+    if verdict.kind == "proof" or rollout.strikes >= _STRIKES_MAX:
+        decide(rollout, "reverting", now_ms, verdict.cause, verdict.detail)
+    elif rollout.is_alone:
+        # Nothing can be withdrawn. A second look still tells a hiccup from a fault.
+        enter(rollout, "preparing", now_ms, verdict.cause)
+    else:
+        if verdict.kind == "strike" and rollout.percent == ALL and not verdict.reader:
+            # A baseline cannot tell a bad version from an outage, so compare side by side again.
+            shares = [n for n, each in enumerate(rollout.plan.steps[:-1]) if each != "confirm"]
+            rollout.step = shares[-1] if shares else rollout.step
+        withdraw(rollout, now_ms, verdict.cause)
+    event = rollout.events[-1]
+    event.sign, event.is_shared = verdict.signal, verdict.is_shared
+    event.caller, event.reader = verdict.caller, verdict.reader
+    event.new, event.old = verdict.counts or (None, None)
+    if route := verdict.route:
+        event.route = route.name
+        event.new_on_route, event.old_on_route = route.new.summary(), route.old.summary()
 
-    now_ms: int
-    new: int
-    """The healthy instances of the new version."""
-    old: int
-    behind: tuple[Wait, str] | None = ("callers", "")
-    """Who has not applied the present state yet; None once everybody has."""
-    counts: Sequence[Interval] | None = None
-    """The intervals from `tally.through_ms` on, incomplete ones too; None if none were read."""
-    blind: str = ""
-    """Why counts cannot be read."""
-    veto: tuple[Cause, str] | None = None
-    """A reason to roll back at once."""
-    sighted_ms: int = 0
-    """Since when counts could be read. Earlier ones may have been lost with their collector."""
-    doubtful: tuple[str, str] | None = None
-    """`pending` or `unread`, and the alarm of `fail_on` that is so."""
-    before: Sequence[Interval] | None = None
-    """The calls before the change, once they have been read; see `needs_history`."""
-    readers: Mapping[str, Baseline] = {}
-    """How the item's other readers have fared since all have it, as far as that has been read."""
-    is_followed: bool = True
-    """Whether any program follows the item."""
-    callers: Sequence[CallerInterval] = ()
-    """The complete intervals of the direct callers, from `caller_blame.counted_through_ms` on."""
+
+def maybe_renew_lease(rollout: Rollout, seen: Seen) -> None:
+    """Extend the new version's share, but only while its counts can be read."""
+    until_ms = seen.now_ms + limits.ROLLOUT_LEASE_MS
+    if seen.counts is not None and until_ms - rollout.until_ms >= limits.ROLLOUT_RENEWAL_MS:
+        rollout.until_ms = until_ms
 
 
 def await_instances(rollout: Rollout, now_ms: int) -> None:
@@ -78,20 +83,11 @@ def prepare(
 
 def shift(rollout: Rollout, percent: float, now_ms: int) -> None:
     """Give the new version a percentage of the traffic."""
-    if not rollout.percent:
-        # A slow spell of the old version before the comparison would excuse a slow new one.
-        reset_judge(rollout, now_ms)
+    evidence.begin_step(rollout, percent, now_ms)
     rollout.last_cohort = rollout.cohort
     rollout.percent, rollout.shifted_ms = percent, now_ms
-    rollout.gaps_ms, rollout.is_in_gap = 0, False
     rollout.until_ms = now_ms + limits.ROLLOUT_LEASE_MS
     rollout.needed = rollout.wanted_new
-    # A worker's old instances keep working, so they can still be compared side by side.
-    if percent == ALL and (rollout.plan.config or not rollout.is_worker):
-        from_ms = max(rollout.baseline_from_ms, now_ms - limits.ROLLOUT_BASELINE_MS)
-        rollout.tally = rollout.tally.restarted(aligned(from_ms), is_same_try=True)
-        rollout.tally.baseline_until_ms = now_ms
-    rollout.step_from_calls = rollout.tally.compared_calls
     enter(rollout, "shifting", now_ms)
 
 
@@ -101,30 +97,17 @@ def withdraw(rollout: Rollout, now_ms: int, cause: Cause) -> None:
     if rollout.is_worker and cause != "unjudged":
         # No rule keeps a queue's jobs away from an instance.
         rollout.wanted_new = 0
-    rollout.baseline_from_ms = now_ms + limits.ROLLOUT_INTERVAL_MS
+    evidence.exclude_before(rollout, now_ms + limits.ROLLOUT_INTERVAL_MS)
     enter(rollout, "withdrawn", now_ms, cause, tally=rollout.tally)
 
 
 def retry(rollout: Rollout, now_ms: int, cause: Cause = "", by: str = "") -> None:
     """Repeat the step that was withdrawn."""
-    reset_judge(rollout, now_ms)
+    evidence.begin_try(rollout, now_ms)
     # A strike during a `confirm`, or before the next share, is against the last share.
-    tried = last_share(rollout)
+    tried = rollout.last_share
     step = rollout.plan.steps.index(tried) if 0 < tried < ALL else rollout.step
     prepare(rollout, step, now_ms, cause, by)
-
-
-def last_share(rollout: Rollout) -> float:
-    """Return the last percentage that the new version had; 0 if it had none."""
-    return next((each.percent for each in rollout.events[::-1] if each.percent), 0)
-
-
-def reset_judge(rollout: Rollout, from_ms: int) -> None:
-    """Begin a new try without the evidence of the last one."""
-    rollout.tally = rollout.tally.restarted(aligned(from_ms), is_same_try=False)
-    if whole := rollout.baseline:
-        whole.scores, whole.harm = {}, None
-        whole.through_ms = max(whole.through_ms, aligned(from_ms))
 
 
 def decide(
@@ -199,8 +182,3 @@ def note(
     rollout.events.append(event)
     # The first event names the start.
     del rollout.events[1 : max(1, len(rollout.events) + 1 - limits.ROLLOUT_EVENTS_MAX)]
-
-
-def aligned(time_ms: int) -> int:
-    """Return the start of the interval that a time is in."""
-    return time_ms - time_ms % limits.ROLLOUT_INTERVAL_MS
