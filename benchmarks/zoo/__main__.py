@@ -33,11 +33,15 @@ from benchmarks.zoo.releases import RELEASES, SPRING_RELEASES, Release
 
 _RATE = 10
 _QUICKLY = {"step_s": 30, "watch_s": 30, "ready_s": 120, "grace_s": 2}
-_LONGEST_S = 900
+_LONGEST_S, _OPEN_S = 900, 1_860
 _AGENT = "io.opentelemetry.javaagent:opentelemetry-javaagent:2.34.0"
 _BUILT = ROOT / ".bench/zoo"
-_SAMPLERS = {"spring": "parentbased_always_on", "traced": "always_on"}
-"""The fronts with Spring. The first has OpenTelemetry's default."""
+_SAMPLERS = {
+    "spring": "parentbased_always_on",
+    "traced": "always_on",
+    "heap": "parentbased_always_on",
+}
+"""The fronts with Spring. `parentbased_always_on` is OpenTelemetry's default."""
 _BREAKER = "{failure: {slower-than: 1s}, open-when: {in-a-row: 3}}"
 _EXPORTS = {"rare-route": 0.03, "lost-route": 0.03, "slow-route": 0.2}
 """For some releases, the share of the calls that go to a second route."""
@@ -189,14 +193,14 @@ async def _publish_shared_item(place: Place, reader: str) -> None:
         await registry.configuration.publish("shared.json", content, audience=nobody)
 
 
-async def _verdict(place: Place, service: str) -> str:
-    """Wait for the verdict on a deployment without a rollout."""
+async def _verdict(place: Place, service: str, earlier: str = "judging") -> str:
+    """Wait for the next verdict on a deployment without a rollout."""
     while True:
         await asyncio.sleep(20)
         listed = await place.get(f"/api/v1/system-changes?service={service}&since=1h")
         for each in listed.get("changes", ()):
-            if each["id"].endswith("#v2") and each["verdict"] not in ("", "judging"):
-                print(f"{service}: {each['verdict_text']}")
+            if each["id"].endswith("#v2") and each["verdict"] not in ("", earlier):
+                print(f"{service}: {each['verdict_text']}", flush=True)
                 return (
                     "caller worse"
                     if "but a caller" in each["verdict_text"]
@@ -291,25 +295,55 @@ async def _python(place: Place, service: str, release: Release, users: Users) ->
     return ending
 
 
+def _start_jvm(
+    place: Place, service: str, sampler: str, gc: str, version: str, *arguments: str
+) -> subprocess.Popen[bytes]:
+    port = free_port()
+    run = "run", service, "--host", "127.0.0.1", "--port", port, "--version", version
+    java = "java", "-XX:TieredStopAtLevel=1", f"-XX:+Use{gc}GC", "-Xmx300m"
+    agent = f"-javaagent:{_BUILT}/opentelemetry-javaagent.jar"
+    path = f"{_BUILT}/target/classes:{_BUILT}/target/dependency/*"
+    settings = f"--server.port={port}", "--server.address=127.0.0.1", *arguments
+    return place.start(
+        f"{service}.{version}",
+        *(*COMMAND, *run, "--", *java, agent, "-cp", path, "zoo.Notices", *settings),
+        OTEL_RESOURCE_ATTRIBUTES=f"service.name={service},service.version={version}",
+        OTEL_TRACES_SAMPLER=sampler,
+    )
+
+
+async def _deploy_jvm(place: Place, release: Release, users: Users, gc: str) -> Ending:
+    """Replace a JVM without a rollout, and follow its verdict for as long as that is open."""
+    service, start = release.name, partial(_start_jvm, place, release.name, _SAMPLERS["heap"], gc)
+    old = start("v1")
+    await until(lambda: place.runs(service, "v1"))
+    async with asyncio.TaskGroup() as tasks:
+        calling = tasks.create_task(users.run())
+        await asyncio.sleep(90)
+        new = start("v2", *release.arguments)
+        await until(lambda: place.runs(service, "v2"))
+        started_s = time.monotonic()
+        await asyncio.to_thread(stop, old)
+        first = verdict = await _verdict(place, service)
+        harmed = users.harmed
+        with suppress(TimeoutError):
+            async with asyncio.timeout(started_s + _OPEN_S - time.monotonic()):
+                verdict = first if first == "worse" else await _verdict(place, service, first)
+        calling.cancel()
+    if "OutOfMemoryError" in (place.folder / f"{service}.v2.log").read_text():
+        verdict = "heap full"
+    late = [f"was {first}"] if verdict != first else []
+    ending = Ending(release, verdict, late, time.monotonic() - started_s, users.harmed - harmed)
+    await asyncio.to_thread(stop, new)
+    print(ending, flush=True)
+    return ending
+
+
 async def _spring(
     place: Place, releases: Sequence[Release], users: Users, sampler: str
 ) -> list[Ending]:
     """Roll out one release after another, since each takes a JVM."""
-
-    def start(version: str, *arguments: str) -> subprocess.Popen[bytes]:
-        port = free_port()
-        run = "run", "spring", "--host", "127.0.0.1", "--port", port, "--version", version
-        java = "java", "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Xmx300m"
-        agent = f"-javaagent:{_BUILT}/opentelemetry-javaagent.jar"
-        path = f"{_BUILT}/target/classes:{_BUILT}/target/dependency/*"
-        settings = f"--server.port={port}", "--server.address=127.0.0.1", *arguments
-        return place.start(
-            f"spring.{version}",
-            *(*COMMAND, *run, "--", *java, agent, "-cp", path, "zoo.Notices", *settings),
-            OTEL_RESOURCE_ATTRIBUTES=f"service.name=spring,service.version={version}",
-            OTEL_TRACES_SAMPLER=sampler,
-        )
-
+    start = partial(_start_jvm, place, "spring", sampler, "Serial")
     start("v1")
     await until(lambda: place.runs("spring", "v1"))
     endings = []
@@ -336,11 +370,11 @@ def _build_spring() -> None:
         subprocess.run(["mvn", "-q", "-B", *goals], cwd=_BUILT, check=True)
 
 
-async def _front(front: str, only: str, folder: Path) -> list[Ending]:
+async def _front(front: str, only: str, folder: Path, gc: str) -> list[Ending]:
     """Run the releases behind the SDK, behind the gateway, or as Spring behind the gateway."""
     releases = [e for e in SPRING_RELEASES.get(front, RELEASES) if re.search(only, e.name)]
     releases = [each for each in releases if (front, each.name) != ("sdk", "front-end")]
-    services = ["spring"] if front in _SAMPLERS else [each.name for each in releases]
+    services = ["spring"] if front in ("spring", "traced") else [each.name for each in releases]
     services += [
         "shared-item-reader",
         *(f"{e}-caller" for e in services if e.startswith("caller-")),
@@ -368,6 +402,10 @@ async def _front(front: str, only: str, folder: Path) -> list[Ending]:
             place.start("gateway", *COMMAND, "gateway", "--port", port, "--concurrency", 1)
             await until(lambda: _holds("serves" in (folder / "gateway.log").read_text()))
             url = f"http://127.0.0.1:{port}/"
+            if front == "heap":
+                return await asyncio.gather(
+                    *(_deploy_jvm(place, e, Users(http, url + e.name, ""), gc) for e in releases)
+                )
             if front in _SAMPLERS:
                 users = Users(http, f"{url}spring", "")
                 return await _spring(place, releases, users, _SAMPLERS[front])
@@ -389,6 +427,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--fronts", nargs="+", choices=fronts, default=fronts)
     parser.add_argument("--only", default="", help="the releases whose names match this")
+    parser.add_argument("--gc", default="G1", help="the JVM's collector in `heap`, such as Serial")
     arguments = parser.parse_args()
     logging.getLogger("ssgovern").setLevel(logging.ERROR)
     if _SAMPLERS.keys() & arguments.fronts:
@@ -398,7 +437,7 @@ def main() -> int:
         # Envoy's sockets need a short path.
         folder = Path(tempfile.mkdtemp(prefix="zoo"))
         print(f"==> zoo: {front}, in {folder}", flush=True)
-        endings = asyncio.run(_front(front, arguments.only, folder))
+        endings = asyncio.run(_front(front, arguments.only, folder, arguments.gc))
         if all(each.is_expected for each in endings):
             shutil.rmtree(folder)
         else:

@@ -76,6 +76,20 @@ SPRING_RELEASES = {
         Release("sleeps", "Hangs", "caught", ("--pause=3600000",)),
         Release("same", "Is unchanged", "good"),
     ),
+    "heap": (
+        Release(
+            "leaks",
+            "Keeps 24 kB for each call, which fills its heap in about 18 minutes",
+            "caught",
+            ("--kept-bytes=24000", "--kept-entries=1000000"),
+        ),
+        Release(
+            "fills-cache",
+            "Grows as fast, but stops at 110 MB",
+            "good",
+            ("--kept-bytes=24000", "--kept-entries=4600"),
+        ),
+    ),
     "traced": (
         Release(
             "sql-quiet",

@@ -36,6 +36,8 @@ APPLY_VERSION_WITH_STEP_RESULTS = 5
 """The first apply version in which the entries of transactions may have `Entry.version` 1."""
 APPLY_VERSION_WITH_OWNERLESS_MARKS = 6
 """The first apply version in which an instance without an owner can have overrides."""
+APPLY_VERSION_WITH_RESOURCE_SIGNALS = 8
+"""From this version on, every node can read a rollout that ignores a signal such as `memory`."""
 APPLY_VERSION_WITH_LASTING_OVERRIDES = 8
 """The first apply version in which overrides outlast the removal of an instance that may return."""
 CHECKS_TAG_BYTE = 0x9A

@@ -20,12 +20,14 @@ from ssgovern.capabilities.rollouts.dubbo_ports import DubboPorts
 from ssgovern.capabilities.rollouts.judging import baseline, caller_blame
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
+from ssgovern.capabilities.rollouts.judging.resources import VersionProcesses
 from ssgovern.capabilities.rollouts.judging.tally import Calls, Tally
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger
 from ssgovern.capabilities.rollouts.model import ALL, Cause, Rollout, Waiting
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time, stalled_step
 from ssgovern.capabilities.rollouts.preflight import labelled_instances
+from ssgovern.capabilities.rollouts.process_reader import ProcessReader
 from ssgovern.capabilities.rollouts.readers import ReaderWatch
 from ssgovern.capabilities.rollouts.states import machine, steering, takeover
 from ssgovern.capabilities.rules.lanes import LaneLabels
@@ -110,6 +112,8 @@ class RolloutDriver:
         self._history: list[Interval] = []
         self._asked_ms = self._sighted_ms = 0
         self._readers, self._is_followed = ReaderWatch(observer), True
+        self._processes: dict[int, ProcessReader] = {}
+        """For the number of the running rollout. A driver can outlive a rollout."""
         self._listed: list[ListedDocument] = []
         self._routes: list[StoredDocument] = []
         self._listed_ms = 0
@@ -181,6 +185,7 @@ class RolloutDriver:
             return
         if rollout.is_decided and not was_decided:
             self._on_verdict(rollout)
+            self._processes.clear()
         for change in changes:
             await change()
         await self._tell(rollout, version)
@@ -269,7 +274,7 @@ class RolloutDriver:
             except SsGovernError as error:
                 self._blind = error.message
         before = await self._before(rollout)
-        callers: list[CallerInterval] = []
+        callers, processes = list[CallerInterval](), VersionProcesses()
         try:
             if before is not None and rollout.caller_watch is None:
                 baselines, caution = await in_time(self._observer.callers.watch(rollout, before))
@@ -277,17 +282,37 @@ class RolloutDriver:
             if counts is not None:
                 critical = await in_time(self._observer.critical(rollout))
                 callers = await self._caller_counts(rollout)
+            if counts is not None and rollout.plan.to:
+                processes = await in_time(self._read_processes(rollout))
         except SsGovernError as error:
             self._blind = error.message
         if not all(each.is_counted for each in callers):
             rollout.cautions["no-callers"] = ""
         count = len if rollout.plan.config else count_processes
         new, old = map(count, steering.sides_of(rollout, stored.instances))
-        sight = counts, self._blind, veto, self._sighted_ms, self._doubtful, before
-        readers = self._readers.of(rollout), self._is_followed or not rollout.plan.config
         return Seen(
-            self._wall_ms(), new, old, behind, *sight, *readers, callers, baselines, critical
+            self._wall_ms(),
+            new,
+            old,
+            behind,
+            counts,
+            blind=self._blind,
+            veto=veto,
+            sighted_ms=self._sighted_ms,
+            doubtful=self._doubtful,
+            before=before,
+            readers=self._readers.of(rollout),
+            is_followed=self._is_followed or not rollout.plan.config,
+            callers=callers,
+            processes=processes,
+            caller_baselines=baselines,
+            critical=critical,
         )
+
+    async def _read_processes(self, rollout: Rollout) -> VersionProcesses:
+        if rollout.number not in self._processes:
+            self._processes = {rollout.number: ProcessReader(self._observer.reader)}
+        return await self._processes[rollout.number].read(rollout, self._roster, self._wall_ms())
 
     async def _caller_counts(self, rollout: Rollout) -> list[CallerInterval]:
         watch, since_ms = rollout.caller_watch, caller_blame.counted_through_ms(rollout)

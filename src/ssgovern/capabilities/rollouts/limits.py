@@ -62,7 +62,11 @@ ROLLOUT_CALLERS_READ_MAX = 200
 """The callers whose baselines one query reads, so that their parsing cannot stall a node."""
 
 DEPLOYMENT_JUDGED_MS = 900_000
-"""A deployment is judged by the calls in at most this long after its start."""
+"""A deployment gets its first verdict at most this long after its start."""
+DEPLOYMENT_OPEN_MS = 1_800_000
+"""A verdict can change to "worse" for this long after a deployment's start, or its promotion."""
+DEPLOYMENTS_REVIEWED_MAX = 20
+"""The services with an open verdict that one round reviews, so that first verdicts do not wait."""
 DEPLOYMENTS_KEPT_MAX = 20
 """The verdicts that are kept for each service."""
 DEPLOYMENTS_MAX = 10_000

@@ -54,6 +54,7 @@ class Roster:
 
     def __init__(self) -> None:
         self.ids: dict[str, str] = {}
+        self.versions: dict[str, str] = {}
         self.outsiders: dict[str, None] = {}
         """These include instances that have left, whose calls may still be read."""
         self.copies: set[str] = set()
@@ -63,6 +64,7 @@ class Roster:
         """Note the instances that are listed now."""
         names = [(name, each) for each in instances for name in (each.address, each.id)]
         self.ids = {name: each.id for name, each in names if takes_part(each)}
+        self.versions = {name: each.version for name, each in names}
         in_lanes = {name for name, each in names if each.metadata.get("lane")}
         self.copies = {name for name, _ in names} - in_lanes - self.ids.keys()
         outsiders = [*self.outsiders, *(name for name, _ in names)]
@@ -74,6 +76,7 @@ class Observer(Protocol):
     """What the driver needs of telemetry. Methods raise `SsGovernError`s."""
 
     callers: CallerCounts
+    reader: CountReader
 
     async def critical(self, rollout: Rollout) -> list[CriticalAlarm]:
         """Return the open critical alarms of the service and its callers since the start."""
@@ -123,10 +126,10 @@ class TelemetryObserver:
     def __init__(
         self, telemetry: TelemetryService, cluster: ClusterClient, wall_ms: Callable[[], int]
     ) -> None:
-        self._reader = CountReader(telemetry, cluster, wall_ms)
+        self.reader = CountReader(telemetry, cluster, wall_ms)
         self._telemetry = telemetry
         self._cluster = cluster
-        self.callers = CallerCounts(self._reader)
+        self.callers = CallerCounts(self.reader)
 
     async def critical(self, rollout: Rollout) -> list[CriticalAlarm]:
         """Return the open critical alarms of the service and its callers since the start."""
@@ -146,7 +149,7 @@ class TelemetryObserver:
             self._telemetry.ask(self._cluster, CollectorsQuery(since="1m"), None)
         )
         for namespace in sorted({name for each in status.collectors for name in each.namespaces}):
-            if graph := await in_time(self._reader.if_known(reported.versions_query(namespace))):
+            if graph := await in_time(self.reader.if_known(reported.versions_query(namespace))):
                 started += reported.started(namespace, graph)
         return started
 
@@ -155,9 +158,9 @@ class TelemetryObserver:
     ) -> list[Interval]:
         """Return every interval that begins in a range, empty ones too."""
         scope = rollout.namespace, rollout.service, since_ms, until_ms
-        counted, own = await self._reader.counts(*scope), None
+        counted, own = await self.reader.counts(*scope), None
         if _is_apportioned(rollout) and counted.is_proxied:
-            own = await self._reader.series(*scope, side="callee")
+            own = await self.reader.series(*scope, side="callee")
         starts_ms = range(since_ms, until_ms, limits.ROLLOUT_INTERVAL_MS)
         found = intervals_of(rollout, roster, starts_ms, counted, own)
         if own is None:
@@ -238,7 +241,7 @@ class TelemetryObserver:
         worse = name if deployment.verdict == WORSE else ", ".join(deployment.callers)
         what = version if deployment.verdict == WORSE else f"{name} {version}"
         notice = Notice(
-            id=f"deployment:{item_of(key)}:{version}:{deployment.started_ms}",
+            id=f"deployment:{item_of(key)}:{version}:{deployment.started_ms}:{deployment.verdict}",
             kind="deployments",
             namespace=key.namespace,
             service=name,

@@ -13,6 +13,7 @@ from functools import partial
 
 from ssgovern.capabilities.configuration.guards import APPROVE
 from ssgovern.capabilities.rollouts import bodies, guards, limits, preflight, wording
+from ssgovern.capabilities.rollouts.judging.resources import RESOURCE_SIGNALS
 from ssgovern.capabilities.rollouts.ledger import StoredRollout, item_of
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.service import RolloutService
@@ -28,7 +29,11 @@ from ssgovern.model.names import place_options
 from ssgovern.sdk.rules.language.items import DocumentName, check_service
 from ssgovern.server.service.access import person_of
 from ssgovern.server.service.guards import Actor, Guard
-from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_SIGNS
+from ssgovern.wire.records import (
+    APPLY_VERSION_WITH_MARKS,
+    APPLY_VERSION_WITH_RESOURCE_SIGNALS,
+    APPLY_VERSION_WITH_SIGNS,
+)
 
 _WRITE_TRIES = 5
 _RECENT_MS = 86_400_000
@@ -124,6 +129,8 @@ class RolloutOperations:
             await preflight.survey_readers(rollout, registry, service.observer, may_read)
         if plan.ignore or rollout.is_alone:
             self._check_upgraded("ignore a signal" if plan.ignore else "do without an old version")
+        if any(each.name in plan.ignore for each in RESOURCE_SIGNALS):
+            self._check_upgraded("ignore this signal", APPLY_VERSION_WITH_RESOURCE_SIGNALS)
         if is_approved or not service.config.is_protected(_item_of(key, plan)):
             machine.begin(rollout, now_ms, self._caller)
         else:
@@ -166,9 +173,9 @@ class RolloutOperations:
                 return await self._started(self._shown(rollout))
         raise AssertionError("the last try returns or raises")
 
-    def _check_upgraded(self, what: str) -> None:
+    def _check_upgraded(self, what: str, needed: int = APPLY_VERSION_WITH_SIGNS) -> None:
         """An older node may become the driver, and would drop the fields that it does not know."""
-        if self._service.registry.placement.apply_version < APPLY_VERSION_WITH_SIGNS:
+        if self._service.registry.placement.apply_version < needed:
             raise UnsupportedTypeError(f"not every node can {what} yet: upgrade all")
 
     def _check_command(

@@ -7,6 +7,7 @@ from urllib.parse import quote
 
 from ssgovern.bilingual import COLON, COMMA, SEMICOLON, Language, Text
 from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts.judging.resources import RESOURCE_SIGNALS
 from ssgovern.capabilities.rollouts.judging.signals import COUNTED, FINDINGS
 from ssgovern.capabilities.rollouts.judging.tally import CallSummary
 from ssgovern.capabilities.rollouts.model import (
@@ -115,6 +116,7 @@ _CAUSES: dict[Cause, Text] = {
     "hold": Text("put on hold", "已暂停"),
     "resumed": Text("resumed", "已继续"),
 }
+_FINDINGS = FINDINGS | {each.name: each.finding for each in RESOURCE_SIGNALS}
 _ON_ROUTE = Text(" on the route {}", "，路由是 {}")
 _LOST_ROUTE = Text(
     "{new} no longer serves the route {detail}, and answers more unknown paths with 4xx than {old}",
@@ -467,7 +469,7 @@ def steps(rollout: Rollout, language: Language = "en") -> list[str]:
 
 def _cause(rollout: Rollout, event: RolloutEvent, language: Language) -> str:
     """Say why an event happened; empty if it followed the plan."""
-    text = _filled(FINDINGS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
+    text = _filled(_FINDINGS.get(event.sign, _CAUSES[event.cause]), rollout, language, event.detail)
     if event.is_shared:
         text = _filled(_SHARED[event.state], rollout, language, "")
     elif event.caller:

@@ -1,7 +1,8 @@
 """Compares a deployed version with the time before it. No I/O.
 
 It runs the machine of a rollout that has no old instance, in the time of the counts. So the verdict
-does not depend on when they are read.
+does not depend on when they are read. After that first verdict, only the processes' resources and
+lasting harm can make it "worse", because a later fault is less likely to be the deployment's.
 """
 
 from __future__ import annotations
@@ -11,21 +12,22 @@ from collections.abc import Sequence
 from ssgovern.bilingual import in_both
 from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.deployments import model
-from ssgovern.capabilities.rollouts.judging import baseline
+from ssgovern.capabilities.rollouts.judging import baseline, resources
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval, CallerWatch
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
-from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
+from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, CallSum
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
+from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutEvent, RolloutPlan
 from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.model import ServiceKey
 
 _SECOND_LOOK_MS = 120_000
 """The time from a strike to the second look. Cold starts and short outages end within it."""
+_LASTING_MS = 600_000
 
 
 class DeploymentComparison:
-    """Takes a service's intervals in order, from `through_ms` on, until there is a verdict."""
+    """Takes a service's intervals in order, from `through_ms` on, while the verdict is open."""
 
     def __init__(self, key: ServiceKey, deployment: model.Deployment) -> None:
         self.deployment = deployment
@@ -44,6 +46,7 @@ class DeploymentComparison:
         self.before: list[Interval] = []
         self.caller_watch: CallerWatch | None = None
         self._has_gap = False
+        self._later: Baseline | None = None
 
     def add(
         self, intervals: Sequence[Interval], instances: int, callers: Sequence[CallerInterval] = ()
@@ -56,16 +59,26 @@ class DeploymentComparison:
             elif self.deployment.verdict == model.JUDGING:
                 alike = [e for e in callers if e.start_ms == each.start_ms]
                 self._add_after(each, max(instances, 1), alike)
+            elif self.deployment.may_change:
+                self._add_later(each._replace(old=Calls(), whole=None))
+
+    def add_processes(
+        self, processes: resources.VersionProcesses, ignored: Sequence[str] = ()
+    ) -> None:
+        """Judge the samples of both versions' processes."""
+        if self.deployment.is_open and (finding := resources.first_finding(processes, ignored)):
+            self._record(model.WORSE, _event(*finding))
 
     def give_up(self, reason: str) -> None:
         """End without a comparison."""
         self.deployment.verdict, self.deployment.detail = model.NOT_JUDGED, model.REASONS[reason]
+        self.deployment.may_change = True
 
     def _add_before(self, interval: Interval) -> None:
         self.before.append(interval)
         if self.through_ms == aligned(self.deployment.started_ms):
             self.before = baseline.before_change(self.before, is_all=True) or []
-            if not self.before:
+            if not self.before and self.deployment.verdict == model.JUDGING:
                 self.give_up("no-baseline")
 
     def _add_after(
@@ -86,6 +99,17 @@ class DeploymentComparison:
         if rollout.is_decided or start_ms >= rollout.started_ms + limits.DEPLOYMENT_JUDGED_MS:
             self._conclude()
 
+    def _add_later(self, interval: Interval) -> None:
+        later = self._later = self._later or baseline.frozen(self.before)
+        if later.harm is None:
+            baseline.add(later, interval, ())
+        elif baseline.add_withdrawn(later, interval):
+            self._later = None
+        elif later.harmed_intervals * limits.ROLLOUT_INTERVAL_MS >= _LASTING_MS:
+            event = _event(later.harm)
+            event.new, event.old = later.harmed.summary(), later.before.summary()
+            self._record(model.WORSE, event)
+
     def _conclude(self) -> None:
         rollout, deployment = self.rollout, self.deployment
         if rollout.caller_watch:
@@ -93,13 +117,19 @@ class DeploymentComparison:
         strike = next((each for each in reversed(rollout.events) if each.sign), None)
         # Without calls after a strike, the team has taken the version back, or callers avoid it.
         if strike and (rollout.state == "reverting" or not rollout.tally.new.calls):
-            deployment.verdict, event = model.WORSE, strike
+            self._record(model.WORSE, strike)
         elif rollout.verdict and not rollout.unjudged:
-            deployment.verdict, event = model.NO_WORSE, rollout.verdict
+            self._record(model.NO_WORSE, rollout.verdict)
         else:
             self.give_up("gaps" if self._has_gap else "few-calls")
-            return
-        deployment.detail = in_both(lambda language: wording.grounds(rollout, event, language))
+
+    def _record(self, verdict: str, event: RolloutEvent) -> None:
+        self.deployment.verdict, self.deployment.may_change = verdict, verdict != model.WORSE
+        self.deployment.detail = in_both(lambda each: wording.grounds(self.rollout, event, each))
+
+
+def _event(signal: str, detail: str = "") -> RolloutEvent:
+    return RolloutEvent(time_ms=0, state="reverting", percent=ALL, sign=signal, detail=detail)
 
 
 def _by_routes(interval: Interval) -> Interval:

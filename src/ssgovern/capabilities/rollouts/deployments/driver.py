@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
+from typing import NamedTuple, TypeVar
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.deployments import model
@@ -19,18 +20,26 @@ from ssgovern.capabilities.rollouts.deployments.ledger import DeploymentLedger
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
 from ssgovern.capabilities.rollouts.judging.intervals import aligned
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
+from ssgovern.capabilities.rollouts.model import ROLLED_BACK, Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time
 from ssgovern.capabilities.rollouts.preflight import instances_of
+from ssgovern.capabilities.rollouts.process_reader import ProcessReader
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.instance import version_of
 from ssgovern.server.api.cluster_client import ClusterClient
 
+T = TypeVar("T")
 _logger = logging.getLogger("ssgovern.rollouts")
 
 _REST = 3
 """After a query, the task rests this many times as long as the query took."""
 _TURN_MS = 3 * limits.ROLLOUT_INTERVAL_MS
+
+
+class _Watch(NamedTuple):
+    comparison: DeploymentComparison
+    processes: ProcessReader
 
 
 class DeploymentDriver:
@@ -46,7 +55,7 @@ class DeploymentDriver:
         self._observer = observer
         self._wall_ms = wall_ms
         self._due_ms: dict[str, int] = {}
-        self._comparisons: dict[str, dict[tuple[str, int], DeploymentComparison]] = {}
+        self._watches: dict[str, dict[tuple[str, int], _Watch]] = {}
         self._problem = ""
         self._search_ms = wall_ms() + _TURN_MS
         self._reported: set[tuple[ServiceKey, str]] = set()
@@ -59,8 +68,12 @@ class DeploymentDriver:
     async def run_round(self, items: Iterable[str], *, searches: bool) -> None:
         """Record what was noticed, and read the new counts for the items that are due."""
         self._due_ms = {each: self._due_ms.get(each, 0) for each in items}
-        self._comparisons = {each: self._comparisons.get(each, {}) for each in self._due_ms}
+        self._watches = {each: self._watches.get(each, {}) for each in self._due_ms}
         due = [item for item, due_ms in self._due_ms.items() if due_ms <= self._wall_ms()]
+        reviews = sorted(filter(self._has_verdicts, due), key=self._due_ms.__getitem__)
+        due = [e for e in due if not self._has_verdicts(e)] + reviews[
+            : limits.DEPLOYMENTS_REVIEWED_MAX
+        ]
         steps = [partial(self._record), *(partial(self._judge, each) for each in due)]
         if searches:
             steps.insert(0, partial(self._search))
@@ -68,9 +81,16 @@ class DeploymentDriver:
             try:
                 await step()
             except SsGovernError as error:
-                if error.message != self._problem:
-                    _logger.info("a deployment's verdict is delayed: %s", error.message)
-                self._problem = error.message
+                self._log_delay(error)
+
+    def _log_delay(self, error: SsGovernError) -> None:
+        if error.message != self._problem:
+            _logger.info("a deployment's verdict is delayed: %s", error.message)
+        self._problem = error.message
+
+    def _has_verdicts(self, item: str) -> bool:
+        watches = self._watches[item].values()
+        return bool(watches) and all(each.comparison.deployment.may_change for each in watches)
 
     async def _search(self) -> None:
         self._search_ms = self._wall_ms() + _TURN_MS
@@ -98,64 +118,96 @@ class DeploymentDriver:
             self.noticed.popleft()
 
     async def _judge(self, item: str) -> None:
-        self._due_ms[item] = self._wall_ms() + _TURN_MS
+        # A turn begins as soon as the next samples are complete, because a heap may fill fast.
+        now_ms = self._wall_ms()
+        self._due_ms[item] = now_ms + _TURN_MS - (now_ms - limits.ROLLOUT_LAG_MS) % _TURN_MS
         if (stored := await self._ledger.read(item)) is None:
             return
-        key, known = stored.key, self._comparisons[item]
+        key, known = stored.key, self._watches[item]
         newest = await RolloutLedger(self._cluster).read(item_of(key))
-        open_ = {
-            (e.version, e.started_ms): e for e in stored.deployments if e.verdict == model.JUDGING
-        }
-        known = {id_: known.get(id_) or DeploymentComparison(key, e) for id_, e in open_.items()}
-        self._comparisons[item] = known
-        for comparison in known.values():
-            deployment, rollout = comparison.deployment, newest.rollout if newest else None
-            is_current = rollout and not (
-                rollout.is_over and rollout.since_ms < deployment.started_ms
-            )
-            if rollout and is_current and rollout.plan.to == deployment.version:
-                deployment.verdict = model.BY_ROLLOUT
-            else:
-                await self._compare(key, comparison)
-            if deployment.verdict == model.WORSE or deployment.callers:
+        open_ = {(e.version, e.started_ms): e for e in stored.deployments if e.is_open}
+        self._watches[item] = {k: known.get(k) or self._watch(key, e) for k, e in open_.items()}
+        for id_, watch in self._watches[item].items():
+            deployment, was = watch.comparison.deployment, open_[id_]
+            if deployment.is_open:
+                await self._review(key, watch, newest.rollout if newest else None)
+            is_bad = deployment.verdict == model.WORSE or deployment.callers
+            if is_bad and deployment.verdict != was.verdict:
                 await in_time(self._observer.tell_worse(key, deployment, self._wall_ms()))
-            if deployment.verdict != model.JUDGING:
+            if deployment != was:
                 await self._ledger.store(key, deployment)
 
-    async def _compare(self, key: ServiceKey, comparison: DeploymentComparison) -> None:
-        deployment, now_ms, roster = comparison.deployment, self._wall_ms(), Roster()
+    def _watch(self, key: ServiceKey, stored: model.Deployment) -> _Watch:
+        comparison = DeploymentComparison(key, stored.model_copy())
+        return _Watch(comparison, ProcessReader(self._observer.reader))
+
+    async def _review(self, key: ServiceKey, watch: _Watch, rollout: Rollout | None) -> None:
+        """Update a deployment's verdict, and close it when its time is over."""
+        deployment, now_ms = watch.comparison.deployment, self._wall_ms()
+        opened_ms, ignored = deployment.started_ms, list[str]()
+        is_current = rollout and not (rollout.is_over and rollout.since_ms < opened_ms)
+        if rollout and is_current and rollout.plan.to == deployment.version:
+            if deployment.verdict == model.JUDGING:
+                deployment.verdict = model.BY_ROLLOUT
+            deployment.may_change = rollout.state not in ROLLED_BACK
+            if not (rollout.verdict and deployment.may_change):
+                return
+            opened_ms, ignored = rollout.verdict.time_ms, [*rollout.plan.ignore]
+        elif deployment.verdict == model.BY_ROLLOUT:
+            # A later rollout has replaced the plan, which had the signals to ignore.
+            deployment.may_change = False
+            return
         instances = await instances_of(key, await self._cluster.registry(key.namespace), now_ms)
+        roster, until_ms = Roster(), min(now_ms, opened_ms + limits.DEPLOYMENT_OPEN_MS)
         roster.update(instances)
-        complete_ms = aligned(now_ms - limits.ROLLOUT_LAG_MS)
-        while deployment.verdict == model.JUDGING and comparison.through_ms < complete_ms:
+        try:
+            if opened_ms == deployment.started_ms:
+                running = sum(each.version == deployment.version for each in instances)
+                await self._compare(watch.comparison, roster, running, until_ms)
+            read = watch.processes.read(watch.comparison.rollout, roster, until_ms)
+            watch.comparison.add_processes(await _paced(read), ignored)
+        except SsGovernError as error:
+            self._log_delay(error)
+            is_late = now_ms >= deployment.started_ms + limits.DEPLOYMENT_JUDGED_MS
+            if is_late and deployment.verdict == model.JUDGING:
+                watch.comparison.give_up("no-counts")
+        if until_ms < now_ms:
+            deployment.may_change = False
+
+    async def _compare(
+        self, comparison: DeploymentComparison, roster: Roster, running: int, until_ms: int
+    ) -> None:
+        deployment, complete_ms = comparison.deployment, aligned(until_ms - limits.ROLLOUT_LAG_MS)
+        # Only harm that lasts for minutes changes a verdict, so fewer and longer reads suffice.
+        least_ms = limits.ROLLOUT_READ_MS if deployment.may_change else limits.ROLLOUT_INTERVAL_MS
+        while deployment.is_open and comparison.through_ms + least_ms <= complete_ms:
             await self._record()
-            since_ms, began_s = comparison.through_ms, asyncio.get_running_loop().time()
             # The callers' baselines need the service's own, so no read spans the start.
-            start_ms = aligned(deployment.started_ms)
+            since_ms, start_ms = comparison.through_ms, aligned(deployment.started_ms)
             end_ms = start_ms if since_ms < start_ms else complete_ms
             times = since_ms, min(end_ms, complete_ms, since_ms + limits.ROLLOUT_READ_MS)
-            try:
-                counts = await in_time(self._observer.counts(comparison.rollout, roster, *times))
-                callers = await in_time(self._callers(comparison, *times))
-            except SsGovernError:
-                if now_ms < deployment.started_ms + limits.DEPLOYMENT_JUDGED_MS:
-                    await self._rest(began_s)
-                    raise
-                comparison.give_up("no-counts")
-            else:
-                running = sum(each.version == deployment.version for each in instances)
-                comparison.add(counts, running, callers)
-            await self._rest(began_s)
+            counts = await _paced(self._observer.counts(comparison.rollout, roster, *times))
+            comparison.add(counts, running, await _paced(self._callers(comparison, *times)))
 
     async def _callers(
         self, comparison: DeploymentComparison, since_ms: int, until_ms: int
     ) -> list[CallerInterval]:
         rollout, reader = comparison.rollout, self._observer.callers
-        if until_ms <= rollout.started_ms:
+        if until_ms <= rollout.started_ms or comparison.deployment.may_change:
             return []
         if comparison.caller_watch is None:
             comparison.caller_watch, _ = await reader.watch(rollout, comparison.before)
         return await reader.counts(rollout, comparison.caller_watch.callers, since_ms, until_ms)
 
-    async def _rest(self, began_s: float) -> None:
-        await asyncio.sleep(_REST * (asyncio.get_running_loop().time() - began_s))
+
+async def _paced(query: Awaitable[T]) -> T:
+    """Run a query, and rest in proportion to its duration, even if it fails."""
+    loop = asyncio.get_running_loop()
+    began_s = loop.time()
+    try:
+        answer = await in_time(query)
+    except SsGovernError:
+        await asyncio.sleep(_REST * (loop.time() - began_s))
+        raise
+    await asyncio.sleep(_REST * (loop.time() - began_s))
+    return answer

@@ -28,7 +28,7 @@ class DeploymentLedger(RecordItems):
             return
         by_start = {(each.started_ms, each.version): each for each in (*earlier, deployment)}
         kept = [by_start[each] for each in sorted(by_start)][-limits.DEPLOYMENTS_KEPT_MAX :]
-        labels = {ACTIVE: "true"} if any(each.verdict == JUDGING for each in kept) else {}
+        labels = {ACTIVE: "true"} if any(each.is_open for each in kept) else {}
         if kept[-1].verdict == WORSE:
             labels[WORSE] = "true"
         await self._write(item, Deployments(key=key, deployments=kept), version, labels)

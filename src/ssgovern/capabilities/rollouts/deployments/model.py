@@ -58,6 +58,13 @@ class Deployment(Record):
     verdict: str = JUDGING
     detail: tuple[str, str] = ("", "")
     """The reason or the figures, in English and Chinese."""
+    may_change: bool = False
+    """Whether the verdict can still change to "worse"."""
+
+    @property
+    def is_open(self) -> bool:
+        """Whether it needs a driver."""
+        return self.verdict == JUDGING or self.may_change
 
     def sentence(self, language: Language = "en") -> str:
         """Word the verdict."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, judge, warm_up
+from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, judge, resources, warm_up
 from ssgovern.capabilities.rollouts.judging.baseline import PROMPT_MS
 from ssgovern.capabilities.rollouts.judging.intervals import (
     WARM_UP_CALLS,
@@ -42,6 +42,9 @@ def note(rollout: Rollout, seen: Seen) -> None:
 
 def weigh(rollout: Rollout, seen: Seen) -> Verdict | None:
     """Add the new counts; return the first verdict against the new version, if there is one."""
+    if finding := resources.first_finding(seen.processes, rollout.plan.ignore):
+        # It took minutes to show, and a second try would begin with the memory that is used up.
+        return Verdict("proof", finding[0], detail=finding[1])
     if rollout.is_alone:
         return caller_blame.weigh(rollout, seen) or _weigh_versions(rollout, seen)
     return (

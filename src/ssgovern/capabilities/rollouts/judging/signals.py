@@ -1,4 +1,4 @@
-"""The signals of a bad version, and the test that the judge applies to them. Pure.
+"""The signals in a version's calls, and the test that the judge applies to them. Pure.
 
 There is one test, `likelihoods`: did more events fall on the bad side than the tolerated odds
 explain? It returns a likelihood ratio for each guess of how much worse the new version is. ADR 56
@@ -15,8 +15,19 @@ from typing import Literal, NamedTuple
 from ssgovern.bilingual import Text
 
 SignalName = Literal[
-    "failing", "ejected", "4xx", "3xx", "dependencies", "error-logs", "slow", "silent"
+    "failing",
+    "ejected",
+    "4xx",
+    "3xx",
+    "dependencies",
+    "error-logs",
+    "slow",
+    "silent",
+    "memory",
+    "gc-time",
+    "threads",
 ]
+"""The last three are those of `resources`."""
 Evidence = list[float]
 
 GUESSES = (2.0, 5.0, 20.0, 100.0)

@@ -7,6 +7,7 @@ from typing import Literal, NamedTuple
 
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval, CallerWatch
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.resources import VersionProcesses
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, CallSummary, RouteSum
 from ssgovern.capabilities.rollouts.model import Cause, CriticalAlarm, HarmedCaller, Waiting
 
@@ -38,6 +39,7 @@ class Seen(NamedTuple):
     """Whether any program follows the item."""
     callers: Sequence[CallerInterval] = ()
     """The complete intervals of the direct callers, from `caller_blame.counted_through_ms` on."""
+    processes: VersionProcesses = VersionProcesses()
     caller_baselines: CallerWatch | None = None
     critical: list[CriticalAlarm] | None = None
     """The open critical alarms; None if they were not read."""

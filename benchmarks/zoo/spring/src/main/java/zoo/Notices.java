@@ -1,6 +1,8 @@
 package zoo;
 
 import java.util.Map;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicLong;
 import org.slf4j.LoggerFactory;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringApplication;
@@ -15,6 +17,14 @@ import org.springframework.web.bind.annotation.RestController;
 @RestController
 public class Notices {
   private final JdbcTemplate database;
+  private final Map<Long, byte[]> kept = new ConcurrentHashMap<>();
+  private final AtomicLong requests = new AtomicLong();
+
+  @Value("${kept-bytes:0}")
+  private int keptBytes;
+
+  @Value("${kept-entries:1}")
+  private long keptEntries;
 
   @Value("${table:information_schema.users}")
   private String table;
@@ -32,6 +42,7 @@ public class Notices {
   @GetMapping("/items/{id}")
   String item() throws InterruptedException {
     Thread.sleep(pauseMs);
+    kept.computeIfAbsent(requests.incrementAndGet() % keptEntries, key -> new byte[keptBytes]);
     database.queryForObject("select count(*) from " + table, Integer.class);
     return "right";
   }
