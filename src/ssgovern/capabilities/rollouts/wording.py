@@ -146,8 +146,8 @@ _WAITS: dict[Wait, Text] = {
         "等待两个版本的调用：{new} 需要 {enough} 次，已有 {calls} 次；{old} 已有 {old_calls} 次",
     ),
     "doubt": Text(
-        "{new} looks worse than {old}, so the step waits for more calls before it decides",
-        "{new} 看起来比 {old} 差，这一步会等到有更多调用再判定",
+        "the comparison of {new} with {old} is not conclusive, so the step waits for more calls",
+        "{new} 与 {old} 的比较尚无定论，这一步会等到有更多调用再判定",
     ),
     "time": Text("", ""),
     "winner": Text(
@@ -175,8 +175,8 @@ _LACKS = {
     ),
     "caller-counts": Text("waiting for the call counts of the callers", "正在等待调用方的调用统计"),
     "caller-doubt": Text(
-        "a caller has looked worse with {new} than before, so the step waits",
-        "有调用方看起来比 {new} 上线前更差，这一步会继续等待",
+        "the step waits for more calls, to rule out that {new} harms a caller",
+        "这一步在等待更多调用，以排除 {new} 影响调用方的可能",
     ),
     "caller-recovery": Text(
         "waiting up to 5 minutes to see whether the caller recovers without {new}. To continue "
@@ -201,8 +201,8 @@ _LACKS = {
         "正在等待读取该配置项的其他服务的更多调用",
     ),
     "both": Text(
-        "the whole service looks worse than before {new}, so the step waits",
-        "整个服务看起来比 {new} 上线前更差，这一步会继续等待",
+        "the step waits for more calls, to rule out that {new} harms the whole service",
+        "这一步在等待更多调用，以排除 {new} 影响整个服务的可能",
     ),
     "recovery": Text(
         "waiting to see whether the service recovers without {new}",
@@ -254,8 +254,8 @@ _ALARM_WAITS = {
     ),
 }
 _ROUTE_IN_DOUBT = Text(
-    "{new} looks worse on the route {detail}, so the step waits for more calls to it",
-    "{new} 在路由 {detail} 上看起来更差，这一步会等待该路由的更多调用",
+    "the comparison on the route {detail} is not conclusive, so the step waits for more calls",
+    "路由 {detail} 上的比较尚无定论，这一步会等待该路由的更多调用",
 )
 _STOP_THEM = Text(
     "stop the instances of {new} now, because they keep processing jobs while they run",

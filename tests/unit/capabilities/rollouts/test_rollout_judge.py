@@ -139,7 +139,7 @@ def test_a_route_in_doubt_holds_the_step_for_a_while_and_is_then_reported() -> N
     run.serve(30, {}, rates={"GET /items": 20, "GET /export": 20})
     run.serve(10, {"GET /export": "4xx"}, rates={"GET /items": 200, "GET /export": 8})
     run.serve(50, {}, rates={"GET /items": 100})
-    assert "looks worse on the route GET /export" in wording.waiting(run.rollout)
+    assert "on the route GET /export is not conclusive" in wording.waiting(run.rollout)
     assert run.serve(200, {}, rates={"GET /items": 100}) == ("retiring", 100)
     assert "4xx on GET /export, 4 in " in run.notes()
 

@@ -33,7 +33,9 @@ from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import rollouts_pb2 as pb
 
-_POLL_S, _PROGRESS_S, _STARTING_S = 1.0, 30.0, 60.0
+_POLL_S, _STARTING_S = 1.0, 60.0
+_SILENCE_S_MAX = 300.0
+"""Some CI systems end a job that prints nothing for ten minutes."""
 _SCRIPT_PAUSES_S = (2.0, 8.0)
 """A script that fails is run again after each of these, since its failure aborts the rollout."""
 _PASSING = (
@@ -230,18 +232,23 @@ async def _until_over(
 ) -> Rollout:
     loop, number = asyncio.get_running_loop(), rollout.number
     shown: list[RolloutEvent] = []
-    said, said_s, was_worker = "", 0.0, rollout.is_worker
+    said, said_s, was_worker = set[object](), 0.0, rollout.is_worker
     while True:
         for event in rollout.events:
             if event not in shown:
                 note(_event_line(rollout, event), _TONES.get(event.state, ""))
+                said.clear()
         shown = rollout.events
         if rollout.is_worker and not was_worker:
             note(f"warning: {wording.warning(rollout, 'worker')}", "warn")
         was_worker = rollout.is_worker
-        waiting = f"{rollout.state} {rollout.waits_for} {rollout.waits_detail} {rollout.problem}"
-        if not rollout.is_over and (waiting != said or loop.time() - said_s > _PROGRESS_S):
-            said, said_s = waiting, loop.time()
+        # These waits alternate while a score hovers around its limit, which is no news.
+        is_usual = rollout.waits_for in ("time", "calls", "doubt")
+        is_usual &= not (rollout.problem or rollout.awaits_alarm)
+        reason = (rollout.waits_for, rollout.waits_detail) if is_usual else wording.waiting(rollout)
+        if not rollout.is_over and (reason not in said or loop.time() - said_s > _SILENCE_S_MAX):
+            said = {reason, *(each for each in said if is_usual and isinstance(each, tuple))}
+            said_s = loop.time()
             if text := wording.waiting(rollout):
                 if left := wording.time_left(rollout, time.time_ns() // 1_000_000):
                     text += f" ({left})"

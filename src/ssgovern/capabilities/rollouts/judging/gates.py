@@ -68,10 +68,12 @@ def _doubt(rollout: Rollout, *, may_widen: bool, is_quiet: bool) -> Waiting | No
         return ("calls", "warming") if judge.is_calm(tally, plan.calls, ["slow"]) else ("doubt", "")
     is_suspect = judge.looks_worse(tally, given, rollout.step_from_calls + plan.calls)
     # Afterwards the baseline has the new version's own calls, and would excuse them.
-    is_suspect |= not may_widen and judge.may_be_slow(tally, given, plan.calls)
+    is_cold = not may_widen and judge.may_be_slow(tally, given, plan.calls)
     # The score of a cold start falls only with calls, of which the next step brings more.
     is_calm = judge.is_calm(tally, plan.calls, ["slow"] if is_quiet or may_warm else [])
-    return ("doubt", "") if is_suspect or not is_calm else None
+    if is_suspect or not is_calm:
+        return "doubt", ""
+    return ("calls", "warming") if is_cold else None
 
 
 def lacks_readers(rollout: Rollout, seen: Seen) -> Waiting | None:
