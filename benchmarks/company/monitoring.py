@@ -53,6 +53,7 @@ rules:
 - {name: down, when: {metric: instances, below: 1}, level: critical, TELL}
 - {name: refused, when: {metric: refused-ratio, above: 10%, of-at-least: 20}, TELL}
 - {name: slow, when: {metric: p99, above: 800ms, on: route, only: /checkout}, TELL}
+- {name: gc-time, when: {metric: gc-time, above: 10%}, for: 2m, TELL}
 - {name: disk, when: {metric: disk, above: 85%, on: machine}, TELL}
 - {name: busy, when: {metric: cpu, above: 75%}, for: 10s, TELL}
 - {name: heap, when: {metric: heap, above: 1GiB}, for: 10s, TELL}

@@ -146,6 +146,7 @@ MOVED = {
     "capabilities.rollouts.starting": "capabilities.rollouts.preflight",
     "capabilities.rollouts.commands.following": "capabilities.rollouts.commands.progress",
     "capabilities.rollouts.spelling": "capabilities.rollouts.step_parser",
+    "capabilities.telemetry.console.alarm_pages.causes": "capabilities.telemetry.alarms.causes",
     "server.api.http.listening": "server.api.http.cancellation",
     "capabilities.rules.checking.rewriting": "capabilities.rules.checking.yaml_edits",
     "capabilities.rules.checking.takeovers": "capabilities.rules.checking.collisions",

@@ -81,7 +81,8 @@ def test_the_first_screen_names_what_broke_and_what_to_undo(
         guarded.registry.configuration.publish("@billing/ssg-rules.alarm.yaml", RULES)
         wait_until(lambda: bool(ops.posts), seconds=120)
         [event] = ops.posts[0].document["events"]
-        assert {each["service"] for each in event["recent_changes"]} == {"plans", "search"}
+        assert [each["service"] for each in event["recent_changes"]] == ["plans", "search", "plans"]
+        assert event["exceptions"] == {"billing": "Traced"}
 
         url = f"http://127.0.0.1:{guarded.http_port}"
         page = stack.enter_context(browser.new_context(base_url=url, locale="en-US")).new_page()
@@ -105,3 +106,25 @@ def test_the_first_screen_names_what_broke_and_what_to_undo(
         shot(page, "alarm-causes")
         page.click("#tm-exception a")
         expect(page.locator("main")).to_contain_text("<b>price", timeout=WAIT_MS)
+
+        # A gateway has no exception of its own, so it shows its callee's.
+        times_ms = range(now_ms() - 30_000, now_ms() + 200_000, 10_000)
+        failing = [
+            calls(peer, [0.02] * 50, ms, is_incoming=not peer, status_class=5)
+            for peer in ("", "billing")
+            for ms in times_ms
+        ]
+        send(report("edge", calls=failing))
+        rules = RULES.replace("billing", "edge")
+        guarded.registry.configuration.publish("@edge/ssg-rules.alarm.yaml", rules)
+
+        def of_edge() -> list[Any]:
+            events = (each for post in ops.posts for each in post.document["events"])
+            return [each for each in events if each["service"] == "edge"]
+
+        wait_until(lambda: bool(of_edge()), seconds=120)
+        assert of_edge()[0]["exceptions"] == {"billing": "KeyError"}
+        assert "price" not in str(of_edge())
+        page.goto(of_edge()[0]["url"])
+        for text in ("billing", "KeyError <b>price"):
+            expect(page.locator("#tm-exception")).to_contain_text(text, timeout=WAIT_MS)

@@ -10,6 +10,7 @@ from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.capabilities.telemetry.alarms import LEDGER, SILENCES, bodies
 from ssgovern.capabilities.telemetry.alarms.items import read_item, read_record, write_item
 from ssgovern.capabilities.telemetry.alarms.ledger import (
+    AlarmEvent,
     AlarmRecord,
     AlarmSilence,
     Notice,
@@ -101,9 +102,11 @@ class RealAlarmCluster:
             await self._ask_node("alarm_notices", bodies.NoticesAsk(), bodies.NoticeList)
         ).console_url
 
-    async def changes_before(self, namespace: str, service: str, at_ms: int) -> bodies.ChangeList:
+    async def changes_before(
+        self, namespace: str, service: str, at_ms: int, alarm: AlarmEvent | None
+    ) -> bodies.ChangeList:
         """Return the recent changes to a service and to the services that it calls."""
-        wanted = bodies.ChangesAsk(namespace=namespace, service=service, at_ms=at_ms)
+        wanted = bodies.ChangesAsk(namespace=namespace, service=service, at_ms=at_ms, alarm=alarm)
         return await self._ask_node("alarm_changes", wanted, bodies.ChangeList)
 
     async def _ask_node(self, operation: str, wanted: AlarmRecord, kind: type[R]) -> R:

@@ -24,6 +24,7 @@ from ssgovern.capabilities.telemetry.alarms.delivery.receivers import ReceiverLi
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
     LEVELS,
+    AlarmEvent,
     AlarmFacts,
     AlarmLedger,
     AlarmSilence,
@@ -49,6 +50,8 @@ _STEP_MS = STEP_S * 1000
 _PROBLEMS_MAX = 20
 _EXPLAINED_MAX = 10
 """In one round, the changes are looked up for this many services."""
+_EXAMINING_MS = 2_000
+"""After this long, a round examines no more traces, so that other alarms get their changes."""
 _OVERLAP_MS = 60_000
 """Notices are asked for again this far back, because the nodes' clocks differ."""
 
@@ -93,7 +96,9 @@ class AlarmCluster(Protocol):
     async def notices(self, kinds: Sequence[str], since_ms: int) -> Sequence[Notice]:
         """Return the notices of some kinds since a time, in all namespaces."""
 
-    async def changes_before(self, namespace: str, service: str, at_ms: int) -> ChangeList:
+    async def changes_before(
+        self, namespace: str, service: str, at_ms: int, alarm: AlarmEvent | None
+    ) -> ChangeList:
         """Return the recent changes to a service and to the services that it calls."""
 
     async def set_switch(self, hold: SwitchHold, *, on: bool) -> str:
@@ -280,10 +285,17 @@ class AlarmEvaluator:
         # Mark the events first, because a lookup may fail or be cancelled.
         for event in new:
             event.lacks_changes = True
-        for place in list(dict.fromkeys((e.namespace, e.service) for e in new))[:_EXPLAINED_MAX]:
-            # Look up to the present: most events' times lag behind.
-            found = await self._cluster.changes_before(*place, now_ms)
-            for event in (each for each in new if (each.namespace, each.service) == place):
+        known: dict[tuple[str, str], ChangeList] = {}
+        until_ms = self._cluster.wall_ms() + _EXAMINING_MS
+        for number, event in enumerate(new):
+            place = event.namespace, event.service
+            has_time = number < _EXPLAINED_MAX and self._cluster.wall_ms() < until_ms
+            if has_time or (place not in known and len(known) < _EXPLAINED_MAX):
+                # Look up to the present: most events' times lag behind.
+                examined = event if has_time else None
+                known[place] = await self._cluster.changes_before(*place, now_ms, examined)
+                event.exceptions = known[place].exceptions
+            if found := known.get(place):
                 event.recent_changes, event.lacks_changes = found.changes, found.is_incomplete
 
     async def _add_notices(self, ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:

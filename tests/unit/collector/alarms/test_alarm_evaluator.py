@@ -176,7 +176,9 @@ class AlarmWorld:
     async def notices(self, kinds: Sequence[str], since_ms: int) -> Sequence[Notice]:
         return [each for each in self.posted if each.kind in kinds]
 
-    async def changes_before(self, namespace: str, service: str, at_ms: int) -> ChangeList:
+    async def changes_before(
+        self, namespace: str, service: str, at_ms: int, alarm: AlarmEvent | None
+    ) -> ChangeList:
         if self.changes is None:
             raise UnavailableError("down")
         return ChangeList(changes=self.changes)

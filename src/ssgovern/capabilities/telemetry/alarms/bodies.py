@@ -115,12 +115,14 @@ class ChangesAsk(AlarmRecord):
     namespace: Name = Field(min_length=1)
     service: Name
     at_ms: int = Field(ge=limits.ALARMS_CHANGES_MS, le=TIME_MS_MAX)
+    alarm: AlarmEvent | None = Field(default=None, description="if its bad calls are examined too")
 
 
 class ChangeList(AlarmRecord):
-    """Changes, the newest first."""
+    """Changes, the likeliest causes first."""
 
     changes: list[RecentChange] = Field(default=[])
+    exceptions: dict[str, str] = Field(default={})
     is_incomplete: bool = False
 
 

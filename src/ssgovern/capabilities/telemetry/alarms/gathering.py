@@ -1,20 +1,22 @@
 """Gathers, on a node, what the evaluator's messages tell besides alarms: notices and changes.
 
 No rights are applied: the operator who defines a receiver decides what it is told. Invariant: no
-content of an item leaves this module.
+content of an item, and no exception's message, leaves this module.
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 
 from ssgovern.bilingual import Text
 from ssgovern.capabilities.configuration.console.template_globals import config_url
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.alarms import NOTICES, bodies
+from ssgovern.capabilities.telemetry.alarms import NOTICES, bodies, causes
 from ssgovern.capabilities.telemetry.alarms.items import read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
@@ -27,6 +29,7 @@ from ssgovern.capabilities.telemetry.changes import ranking
 from ssgovern.capabilities.telemetry.changes.bodies import ChangesQuery, SystemChange
 from ssgovern.capabilities.telemetry.changes.items import ItemScan, changes_here
 from ssgovern.capabilities.telemetry.changes.listing import ChangeRights, list_changes
+from ssgovern.capabilities.telemetry.queries import TelemetryQuery
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.time_ranges import TIME_MS_MAX
 from ssgovern.errors import SsGovernError, UnavailableError
@@ -42,7 +45,9 @@ from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
-_NODE_WAIT_MS = 2_000
+_logger = logging.getLogger("ssgovern.alarms")
+
+_NODE_WAIT_MS, _EVIDENCE_WAIT_MS = 2_000, 3_000
 _COMMENT_CHARS_MAX = 200
 _LISTED_MAX = 50
 
@@ -148,7 +153,7 @@ def _by(author: str, comment: str) -> list[Bilingual]:
 async def changes_before(
     service: TelemetryService, cluster_client: ClusterClient, wanted: bodies.ChangesAsk
 ) -> bodies.ChangeList:
-    """Return the latest changes to a service and its callees. Raises UnavailableError."""
+    """Return the changes before an alarm, ranked as on its page. Raises UnavailableError."""
     query = ChangesQuery(
         namespace=wanted.namespace,
         service=wanted.service,
@@ -161,28 +166,39 @@ async def changes_before(
     if found.missing and not found.changes:
         raise UnavailableError(found.missing[0])
     suspects = list(filter(is_suspect, found.changes))
-    if any(wanted.service not in ranking.services_of(each) for each in suspects):
-        cleared = await _bystanders(service, cluster_client, query)
-        suspects = [each for each in suspects if each.service not in cleared]
+    asker, alarm = _NodeAsker(service, cluster_client, wanted.at_ms), wanted.alarm
+    involved, cleared, thrown = set[str](), set[str](), list[causes.CommonException]()
+    fired_ms = alarm.fired_ms if alarm else wanted.at_ms
+    try:
+        async with asyncio.timeout(_EVIDENCE_WAIT_MS / 1000):
+            if any(wanted.service not in ranking.services_of(each) for each in suspects):
+                scope = query.model_dump(include={"namespace", "since", "until"})
+                graph = await asker.ask(ranking.graph_query(scope, wanted.service))
+                cleared = set() if graph.missing else ranking.bystanders(graph, wanted.service)
+                involved = ranking.failing_callees(graph, wanted.service)
+                if alarm:
+                    involved = await causes.involved_callees(asker, alarm, fired_ms, may_trace=True)
+            if alarm and alarm.metric == "error-ratio":
+                thrown = await causes.exceptions_behind(asker, alarm, fired_ms)
+    except (TimeoutError, SsGovernError) as error:
+        _logger.info("an alarm's message about %s lacks evidence: %r", wanted.service, error)
+    likely = ranking.likeliest(suspects, {wanted.service, *involved}, fired_ms)
+    others = [each for each in suspects if each not in likely and each.service not in cleared]
     return bodies.ChangeList(
-        changes=list(map(_recent, suspects[: limits.ALARMS_CHANGES_MAX])),
+        changes=list(map(_recent, [*likely, *others][: limits.ALARMS_CHANGES_MAX])),
+        exceptions={each.service: each.type[:_COMMENT_CHARS_MAX] for each in thrown},
         is_incomplete=bool(found.missing),
     )
 
 
-async def _bystanders(
-    service: TelemetryService, cluster_client: ClusterClient, query: ChangesQuery
-) -> set[str]:
-    """Return the callees whose changes a message leaves out; none without complete counts."""
-    scope = query.model_dump(include={"namespace", "since", "until"})
-    try:
-        async with asyncio.timeout(_NODE_WAIT_MS / 1000):
-            graph = await service.ask(
-                cluster_client, ranking.graph_query(scope, query.service), None
-            )
-    except (TimeoutError, SsGovernError):
-        return set()
-    return set() if graph.missing else ranking.bystanders(graph, query.service)
+@dataclass
+class _NodeAsker:
+    service: TelemetryService
+    cluster_client: ClusterClient
+    now_ms: int
+
+    async def ask(self, query: TelemetryQuery[causes.A]) -> causes.A:
+        return await self.service.ask(self.cluster_client, query, None)
 
 
 def is_suspect(change: SystemChange) -> bool:

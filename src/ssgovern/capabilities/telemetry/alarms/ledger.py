@@ -123,6 +123,7 @@ class AlarmEvent(AlarmFacts):
     is_reminder: bool = Field(default=False, description="it repeats an earlier `firing` event")
     is_test: bool = False
     recent_changes: list[RecentChange] = Field(default=[], description="only in messages")
+    exceptions: dict[str, str] = Field(default={}, description="types by service; only in messages")
     lacks_changes: bool = Field(default=False, description="`recent_changes` may be incomplete")
     messages: list[AlarmMessage] = []
 

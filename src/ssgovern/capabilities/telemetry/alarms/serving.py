@@ -160,7 +160,8 @@ class AlarmOperations:
         is_shown, ledger = self._filter(query), await self._ledger()
         events = [each for each in ledger.events[::-1] if is_shown(each.namespace, each.service)]
         # The changes name items and services that the caller may have no right to see.
-        shown = [each.model_copy(update={"recent_changes": []}) for each in events[: query.limit]]
+        hidden: dict[str, object] = {"recent_changes": [], "exceptions": {}}
+        shown = [each.model_copy(update=hidden) for each in events[: query.limit]]
         return bodies.AlarmHistory(events=shown, more=len(events) > query.limit)
 
     def _filter(self, query: bodies.AlarmsQuery) -> Callable[[str, str], bool]:

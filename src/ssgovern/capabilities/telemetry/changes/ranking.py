@@ -44,6 +44,15 @@ def failing_callees(graph: CallGraph, service: str) -> set[str]:
     return reached - {service}
 
 
+def failure_chain(graph: CallGraph, service: str) -> list[str]:
+    """Follow the calls with the most failures; return the callees on the way, nearest first."""
+    least, chain = _failures_min(graph, service), [service]
+    edges = [each for each in graph.edges if each.errors > least]
+    while onward := [e for e in edges if e.caller == chain[-1] and e.callee not in chain]:
+        chain.append(max(onward, key=lambda each: each.errors).callee)
+    return chain[1 : HOPS_MAX + 1]
+
+
 def bystanders(graph: CallGraph, service: str) -> set[str]:
     """Return the callees that get too few calls to explain a service's failures."""
     least, callers = _failures_min(graph, service), {service, *failing_callees(graph, service)}

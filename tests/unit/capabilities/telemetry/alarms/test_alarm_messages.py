@@ -203,6 +203,11 @@ def test_a_message_says_that_changes_may_be_missing() -> None:
     ]
 
 
+def test_a_message_names_the_callees_exception_before_the_changes() -> None:
+    event = EXPLAINED.model_copy(update={"exceptions": {"pay": "KeyError"}})
+    assert draft_of("wecom", [event]).details(event)[0] == "commonest exception in pay: KeyError"
+
+
 def test_a_webhook_gets_notices_apart_from_events() -> None:
     """A program that reads `events` sees nothing new among them."""
     notice = QueuedNotice(

@@ -64,11 +64,12 @@ class MessageDraft(NamedTuple):
         return title if label == id_ else label + colon + title.removeprefix(id_ + colon)
 
     def details(self, entry: Sendable) -> list[str]:
-        """Return the lines of a notice, or the changes before an alarm with their ways back."""
+        """Return the lines of a notice, or an alarm's exceptions and changes."""
         language = self.receiver.language
         if isinstance(entry, QueuedNotice):
             return [Text(*each).of(language) for each in entry.lines]
-        lines = []
+        thrown = Text("commonest exception in {}: {}", "{} 中最常见的异常：{}").of(language)
+        lines = [thrown.format(*each) for each in entry.exceptions.items()]
         for change in entry.recent_changes:
             span = span_text(entry.fired_ms - change.time_ms, language)
             when = Text(f"{span} earlier", f"告警前 {span}")

@@ -7,6 +7,7 @@ from typing import Any
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms import bodies
+from ssgovern.capabilities.telemetry.alarms.causes import exceptions_behind, involved_callees
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmFacts
 from ssgovern.capabilities.telemetry.alarms.serving import SILENCING, AlarmOperations
 from ssgovern.capabilities.telemetry.alarms.wording import own_metric_in, threshold_in
@@ -16,10 +17,6 @@ from ssgovern.capabilities.telemetry.changes.limits import CHANGES_MAX
 from ssgovern.capabilities.telemetry.console import formats
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
 from ssgovern.capabilities.telemetry.console.alarm_pages.alarm_words import AlarmWords
-from ssgovern.capabilities.telemetry.console.alarm_pages.causes import (
-    commonest_exception,
-    involved_callees,
-)
 from ssgovern.capabilities.telemetry.console.changes import changes_in, marks_of
 from ssgovern.capabilities.telemetry.console.charts import (
     MARKS_MAX,
@@ -116,8 +113,9 @@ async def _show_causes(
     try:
         if fired_ms and any(alarm.service not in ranking.services_of(each) for each in changes):
             involved |= await involved_callees(visit, alarm, fired_ms, may_trace=may_trace)
-        if fired_ms and may_trace and (thrown := await commonest_exception(visit, alarm, fired_ms)):
-            visit.show("exception", "alarm_exception", thrown)
+        if fired_ms and may_trace and (thrown := await exceptions_behind(visit, alarm, fired_ms)):
+            linked = [(e, visit.address.to(e.page, **e.parameters)) for e in thrown]
+            visit.show("exception", "alarm_exception", linked, alarm.service)
     except SsGovernError as error:
         fault = visit.call.renderer.fault(error)
     # The page's range is that of its charts, not of this evidence.

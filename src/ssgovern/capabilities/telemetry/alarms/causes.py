@@ -1,0 +1,113 @@
+"""Asks what an alarm's bad calls have in common, for its page and its message."""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any, NamedTuple, Protocol, TypeVar
+
+from ssgovern.capabilities.telemetry import limits, queries
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts
+from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
+from ssgovern.capabilities.telemetry.changes import ranking
+from ssgovern.capabilities.telemetry.changes.instances import query_range
+from ssgovern.capabilities.telemetry.search import SearchTerm
+
+A = TypeVar("A", bound=TelemetryAnswer)
+
+_AROUND_MS = 300_000
+_REQUESTS_MAX, _TRACES_MAX = 50, 5
+
+
+class Asker(Protocol):
+    """Asks the collectors with somebody's rights."""
+
+    now_ms: int
+
+    async def ask(self, query: queries.TelemetryQuery[A]) -> A:
+        """Answer a query."""
+
+
+class CommonException(NamedTuple):
+    """A type of exception, with the message of its latest occurrence."""
+
+    service: str
+    type: str
+    message: str
+    lines: int
+    """0 if it is known only from traces."""
+    page: str
+    """The console's page of telemetry that shows it, with `parameters`."""
+    parameters: dict[str, str]
+
+
+def _around(
+    asker: Asker, alarm: AlarmFacts, fired_ms: int, before_ms: int = _AROUND_MS
+) -> dict[str, Any]:
+    until_ms = min(fired_ms + _AROUND_MS, asker.now_ms)
+    return query_range(alarm.namespace, fired_ms - before_ms, until_ms)
+
+
+async def involved_callees(
+    asker: Asker, alarm: AlarmFacts, fired_ms: int, *, may_trace: bool
+) -> set[str]:
+    """Return the services that the failed calls reach, or for a latency alarm the slow ones."""
+    scope, service = _around(asker, alarm, fired_ms), alarm.service
+    route = alarm.subject if alarm.on == "route" else ""
+    traced: dict[str, Any] = {"service": service, "limit": _REQUESTS_MAX}
+    callees = ranking.failing_callees(await asker.ask(ranking.graph_query(scope, service)), service)
+    if not may_trace:
+        return callees
+    if alarm.metric in ("p50", "p95", "p99"):
+        tree = await asker.ask(queries.CallTreeQuery(**scope, **traced, route=route))
+        return ranking.slow_callees(tree) if tree.requests else callees
+    routes = await asker.ask(queries.BreakdownQuery(**scope, service=service, route=route))
+    # Few requests are sampled, so the route's earlier ones count too.
+    traced |= _around(asker, alarm, fired_ms, limits.ALARMS_CHANGES_MS)
+    for each in ranking.failing_routes(routes.groups):
+        tree = await asker.ask(queries.CallTreeQuery(**traced, route=each.name))
+        callees |= ranking.callees_of(each, tree)
+    return callees
+
+
+async def exceptions_behind(
+    asker: Asker, alarm: AlarmFacts, fired_ms: int
+) -> list[CommonException]:
+    """Return the commonest exception of the callee where the failures begin, and the service's."""
+    own, of_callee = await _commonest(asker, alarm, fired_ms), None
+    if alarm.metric == "error-ratio":
+        query = ranking.graph_query(_around(asker, alarm, fired_ms), alarm.service)
+        # The last callee may be a database, which reports no exceptions.
+        for name in reversed(ranking.failure_chain(await asker.ask(query), alarm.service)):
+            callee = AlarmFacts(namespace=alarm.namespace, service=name, name=alarm.name)
+            of_callee = of_callee or await _commonest(asker, callee, fired_ms)
+    return [each for each in (of_callee, own) if each]
+
+
+async def _commonest(asker: Asker, alarm: AlarmFacts, fired_ms: int) -> CommonException | None:
+    """Return the commonest exception in the error logs, or else in the latest failed traces."""
+    times = _around(asker, alarm, fired_ms)
+    scope: dict[str, Any] = times | {"service": alarm.service}
+    if alarm.on in ("version", "instance"):
+        scope[alarm.on] = alarm.subject
+    if logged := (await asker.ask(queries.LogSummaryQuery(**scope, level="error"))).exceptions:
+        name = logged[0].type
+        search = str(SearchTerm("exception.type", name[:150]))
+        latest = await asker.ask(queries.LogsQuery(**scope, level="error", text=search, limit=1))
+        message = "".join(each.attributes.get("exception.message", "") for each in latest.logs)
+        link = {"service": alarm.service, "q": search, "range": "15m", "until": times["until"]}
+        return CommonException(alarm.service, name, message, logged[0].lines, "/logs", link)
+    route = alarm.subject if alarm.on == "route" else ""
+    failed = queries.TracesQuery(**scope, route=route, failed=True, limit=_TRACES_MAX)
+    thrown: list[CommonException] = []
+    for each in (await asker.ask(failed)).traces:
+        trace = await asker.ask(queries.TraceQuery(**times, trace_id=each.trace_id))
+        for span in (e for e in trace.spans if e.failed and e.service == alarm.service):
+            fields = {key: text for e in span.events for key, text in e.attributes.items()}
+            name = fields.get("exception.type") or span.attributes.get("error.type", "")
+            # Without an exception, OpenTelemetry names the status.
+            if name and not name.isdigit():
+                message = fields.get("exception.message", span.message)
+                page = f"/traces/{each.trace_id}"
+                thrown.append(CommonException(alarm.service, name, message, 0, page, {}))
+    counts = Counter(each.type for each in thrown)
+    return max(thrown, key=lambda each: counts[each.type], default=None)
