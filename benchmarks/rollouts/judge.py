@@ -22,9 +22,16 @@ from dataclasses import dataclass, replace
 from typing import NamedTuple
 
 from benchmarks.rollouts.callers import CallerTraffic
+from benchmarks.rollouts.processes import Heap
+from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.deployments.comparison import DeploymentComparison
-from ssgovern.capabilities.rollouts.deployments.model import JUDGING, NOT_JUDGED, WORSE, Deployment
-from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, callers
+from ssgovern.capabilities.rollouts.deployments.model import (
+    JUDGING,
+    NOT_JUDGED,
+    WORSE,
+    Deployment,
+)
+from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, callers, resources
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
@@ -72,6 +79,8 @@ class Setting:
     """What some callers do by themselves; see `CallerTraffic`."""
     breaks: float = 0.0
     """The share of the first caller's calls that fail if the new version answers them."""
+    heap: str = ""
+    """How the new version's memory grows; see `Heap`."""
 
 
 class Route(NamedTuple):
@@ -108,6 +117,8 @@ GOOD |= {
     "a cold cache of 50 keys": Setting(keys=50),
     "a cold cache of 500 keys": Setting(keys=500),
     "a cold cache on a route": Setting(keys=50, part=0.3, routes=20, instances=1),
+    **{f"a cold cache of {keys} keys in 30 %": Setting(keys=keys, part=0.3) for keys in (50, 150)},
+    **{f"a {each} grows in the heap": Setting(heap=each) for each in ("cache", "slow cache")},
     **_CALLERS,
 }
 _WAYS = ("4xx", "3xx", "dependencies", "error-logs", "ejected", "silent")
@@ -120,6 +131,7 @@ BAD = {
     "fails 1 %": Setting(failing=0.01),
     "makes both fail 40 %": Setting(spoils=0.4),
     "makes both fail 10 %": Setting(spoils=0.1),
+    "leaks until the heap is full": Setting(heap="leak"),
     "slow in 30 %": Setting(slow=0.3),
     "slow in 30 %, and cold": Setting(slow=0.3, keys=50),
     **{f"breaks 1 of {name}": replace(each, breaks=1 / 3) for name, each in _CALLERS.items()},
@@ -151,6 +163,7 @@ class Traffic:
         self.callers = CallerTraffic(
             setting.callers, setting.trouble, rate, self._rng, self._binomial
         )
+        self.heap = Heap(setting.heap, seed)
         self.harmed = 0.0
         self.first_withdrawal_s = math.inf
 
@@ -204,6 +217,8 @@ class Traffic:
 
     def interval(self, start_s: int) -> Interval:
         """Draw the calls of ten seconds."""
+        if self.new_instances:
+            self.heap.run(start_s, self._shares[-1][1] * self.instances / self.new_instances)
         drawn: dict[str, tuple[list[Calls], list[Calls]]] = {}
         ends_s = [each[0] for each in self._shares[1:]] + [math.inf]
         for (from_s, share, is_reversed), to_s in zip(self._shares, ends_s, strict=True):
@@ -351,7 +366,7 @@ def ours(traffic: Traffic) -> Ending:
             from_ms = caller_blame.counted_through_ms(rollout) or now_ms
             complete = of_callers[(from_ms - drawn[0].start_ms) // 10_000 : -1]
             seen = Seen(now_ms, *running, None, counts, before=before, callers=complete)
-            machine.advance(rollout, seen)
+            machine.advance(rollout, seen._replace(processes=traffic.heap.seen_at(now_ms)))
         is_withdrawn = rollout.awaits_recovery or rollout.awaits_callers
         has_told |= is_withdrawn and machine.is_stalled(rollout, now_ms)
         traffic.new_instances = rollout.wanted_new
@@ -363,7 +378,19 @@ def ours(traffic: Traffic) -> Ending:
         if rollout.is_decided:
             break
         now_ms = 1000 * (start_s + 10 + _COUNTED_S)
-    return Ending(rollout.state == "reverting", all_traffic_s, has_told, not rollout.is_decided)
+    is_worse = rollout.state == "reverting"
+    if rollout.state == "retiring" and traffic.heap.kind:
+        is_worse = _is_worse_after_promotion(traffic, start_s + 10)
+    return Ending(is_worse, all_traffic_s, has_told, not rollout.is_decided)
+
+
+def _is_worse_after_promotion(traffic: Traffic, from_s: int) -> bool:
+    for start_s in range(from_s, from_s + limits.DEPLOYMENT_OPEN_MS // 1000, 10):
+        traffic.heap.run(start_s, 1)
+        if resources.first_finding(traffic.heap.seen_at(1000 * start_s), ()):
+            traffic.steer(start_s, 0)
+            return True
+    return False
 
 
 def deployed(traffic: Traffic) -> Ending:
@@ -375,15 +402,19 @@ def deployed(traffic: Traffic) -> Ending:
         old_instances=traffic.instances,
     )
     comparison = DeploymentComparison(ServiceKey("default", "default", "orders"), deployment)
-    while deployment.verdict == JUDGING:
+    first_s, until_ms = math.inf, deployment.started_ms + limits.DEPLOYMENT_OPEN_MS
+    while deployment.is_open and comparison.through_ms < until_ms:
         if (start_s := comparison.through_ms // 1000) >= _START_S:
             traffic.new_instances = min(traffic.new_instances + 1, traffic.instances)
             traffic.steer(start_s, traffic.new_instances / traffic.instances)
         comparison.add([traffic.interval(start_s)], traffic.new_instances)
-    decided_s = comparison.through_ms / 1000 + _COUNTED_S
+        comparison.add_processes(traffic.heap.seen_at(comparison.through_ms))
+        decided_s = comparison.through_ms / 1000 + _COUNTED_S
+        if deployment.verdict != JUDGING:
+            first_s = min(first_s, decided_s)
     if is_worse := deployment.verdict == WORSE:
         traffic.steer(decided_s, 0)
-    return Ending(is_worse, decided_s - _START_S, is_stalled=deployment.verdict == NOT_JUDGED)
+    return Ending(is_worse, first_s - _START_S, is_stalled=deployment.verdict == NOT_JUDGED)
 
 
 def fixed(traffic: Traffic) -> Ending:
@@ -420,6 +451,8 @@ def cell(
             "rolled_back": sum(each.is_rolled_back for each in endings) / runs,
             "stopped_early": sum(e.is_rolled_back and e.all_traffic_s == math.inf for e in endings)
             / runs,
+            "before_full": sum(e.started_s + e.first_withdrawal_s < e.heap.full_s for e in traffics)
+            / runs,
             "widest": statistics.median(each.widest for each in traffics),
             "told": sum(each.has_told for each in endings) / runs,
             "stalled": sum(each.is_stalled for each in endings) / runs,
@@ -437,7 +470,7 @@ def _text(name: str, found: dict[str, float]) -> str:
     if name in GOOD:
         others = ", ".join(f"{100 * found[e]:.1f} %" for e in ("withdrawn", "told", "stalled"))
         return f"{share}, {others}, {found['all_traffic_s'] / 60:.0f} min"
-    share += f", {100 * found['stopped_early']:.1f} %"
+    share += f", {100 * found['before_full' if BAD[name].heap else 'stopped_early']:.1f} %"
     return f"{share}, {found['median_s']:.0f}/{found['p95_s']:.0f} s, {found['harmed']:.0f}"
 
 
@@ -457,6 +490,7 @@ def main() -> None:
         print(
             "bad versions: rolled back, before all traffic, median/p95 to withdrawal, calls harmed"
         )
+        print("leaks: called worse, before the heap was full, median/p95 to that verdict")
     with ProcessPoolExecutor(arguments.jobs) as pool:
         cells = {
             (name, rate): pool.submit(

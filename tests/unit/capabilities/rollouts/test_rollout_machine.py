@@ -725,7 +725,7 @@ def test_doubtful_steps_are_refused(text: str) -> None:
 @pytest.mark.slow
 def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
     command = [sys.executable, "-m", "benchmarks.rollouts.judge", "--json", "--jobs", "1"]
-    command += ["--only", "^(?!.*(1 old|fails 1 |fails 20|slow|route|only|cache|200 callers))"]
+    command += ["--only", "^(?!.*(1 old|fails 1 |fails 20|slow|route|only|cache|heap|200 callers))"]
     done = subprocess.run(
         [*command, "--rates", "10", "--runs", "30", "--ours"],
         cwd=Path(__file__).parents[4],
@@ -783,13 +783,19 @@ def broken(percent: float) -> dict[str, Calls]:
 def test_a_version_that_breaks_its_caller_is_rolled_back_and_names_it_by_rights() -> None:
     run = Run()
     assert beside(run, 800, broken) == ("rolled-back", 0)
-    assert [e.percent for e in run.rollout.events if e.state == "shifting"] == [5, 25, 25]
+    assert [e.percent for e in run.rollout.events if e.state == "shifting"] == [5, 5]
     run.rollout.critical = [CriticalAlarm(episode=1, service="billing", name="billing-errors")]
     hidden = run.rollout.seen_by(lambda _: False)
     assert "billing" not in hidden.model_dump_json()
     assert "a caller repeatedly got worse" in wording.outcome(hidden)
     for language in LANGUAGES:
         assert "billing" in wording.outcome(run.rollout.seen_by(lambda _: True), language)
+
+
+def test_a_callers_drift_at_a_small_share_costs_only_one_withdrawal() -> None:
+    run = Run(step_s=300)
+    assert beside(run, 3_000, lambda _: {"a": Calls(500, 6)}) == ("done", 100)
+    assert (run.causes(), run.rollout.strikes) == (["failing"], 0)
 
 
 def test_a_caller_that_stays_down_delays_a_release_only_once() -> None:
@@ -889,6 +895,25 @@ def test_a_cache_may_fill_but_a_slow_version_gets_only_one_more_step(
             Calls(calls, 0, {20.0: calls - slow, 200.0: slow}),
             Calls(100 - calls, 0, {20.0: 100 - calls}),
         )
+    assert (run.rollout.state, max(e.percent for e in run.rollout.events)) == (state, widest)
+    assert run.rollout.strikes == (0 if state == "done" else 2)
+
+
+@pytest.mark.parametrize(("kept", "state", "widest"), [(0.997, "done", 100), (1, "rolled-back", 5)])
+def test_a_partly_slow_version_is_withdrawn_early_and_widens_only_if_it_gets_faster(
+    kept: float, state: str, widest: int
+) -> None:
+    """Regression: it was taken for a cold cache, and served a quarter of the calls for minutes."""
+    run, missing = Run(), 0.4
+    for _ in range(400):
+        calls = int(run.rollout.percent)
+        missing *= kept**calls
+        slow = round(calls * missing)
+        new = Calls(calls, 0, {20.0: calls - slow, 200.0: slow})
+        run.wait(10, new, Calls(100 - calls, 0, {20.0: 100 - calls}), new=run.rollout.wanted_new)
+    first = next(each for each in run.rollout.events if each.sign)
+    assert first.new
+    assert first.new.calls < 100
     assert (run.rollout.state, max(e.percent for e in run.rollout.events)) == (state, widest)
     assert run.rollout.strikes == (0 if state == "done" else 2)
 

@@ -18,6 +18,8 @@ _WITH_SHIFT, _LATER, _PROVEN = 2, 1, 4
 """The blame for harm that began with a shift, for harm that began later, and for a rollback."""
 _NOISY_MS, _AGAIN_MS = 120_000, 80_000
 """For how long a noisy caller must be worse, and one that has already caused a withdrawal."""
+_FAINT_LIKELY, _FAINT_CLEAR = 1.7, 3.5
+"""The standard deviations of faint harm for a rollout's first withdrawal, and for any other."""
 _PATIENCE_MS = 300_000
 """The longest wait for a caller to recover, or for a doubt about it to end."""
 _LATE_WITHDRAWALS_MAX = 2
@@ -53,6 +55,11 @@ def weigh(rollout: Rollout, seen: Seen) -> Verdict | None:
         for name, each in worse.items()
         if not each.relief and (blame := _stake(watch, each))
     }
+    for name, each in watch.callers.items():
+        if name not in watch.suspects and _is_faintly_worse(watch, each):
+            watch.suspects[name], worse[name] = _WITH_SHIFT, each
+            each.calls, each.failed, _ = each.steady
+            each.worse_from_ms = watch.shifted_ms
     if not watch.suspects:
         return None
     watch.withdrawals += 1
@@ -127,6 +134,17 @@ def _stake(watch: CallerWatch, caller: WatchedCaller) -> int:
     if caller.is_noisy:
         return 0
     return _LATER if caller.blame or watch.withdrawals < _LATE_WITHDRAWALS_MAX else 0
+
+
+def _is_faintly_worse(watch: CallerWatch, caller: WatchedCaller) -> bool:
+    """Whether harm that shows only in the sum of a small share's intervals is worth a test."""
+    lasted_ms = watch.through_ms - watch.shifted_ms
+    is_tested = caller.withdrawals or watch.withdrawals >= _LATE_WITHDRAWALS_MAX
+    if lasted_ms < _NOISY_MS or (is_tested and not caller.blame):
+        return False
+    # Weak evidence is worth one withdrawal, shortly before a quiet step widens.
+    is_due = not watch.withdrawals and lasted_ms >= 2 * _NOISY_MS
+    return caller.faint_harm >= (_FAINT_LIKELY if is_due else _FAINT_CLEAR)
 
 
 def _harmed(name: str, caller: WatchedCaller) -> HarmedCaller:

@@ -30,6 +30,8 @@ _EASED, _EASED_CALLS = 0.7, 300
 """A caller's own outage is over once it has shrunk to this part, for so many calls."""
 _MISSED_FAILURES = 5
 """Calls show that a harm is absent if it would have failed so many of them."""
+_SMALL_PERCENT, _FAINT = 10, 0.006
+"""With so small a share, the harm stays below `_TOLERATED`. It then counts from this part on."""
 
 
 class CallerInterval(NamedTuple):
@@ -70,6 +72,20 @@ class WatchedCaller:
     blame: int = 0
     """Grows each time that its failures come and go with the new version."""
     withdrawals: int = 0
+    usual_calls: int = 0
+    """The calls behind `usual`."""
+    steady: tuple[int, int, int] = (0, 0, 0)
+    """At a small share and apart from bursts: calls, failures, and worse minus other intervals."""
+
+    @property
+    def faint_harm(self) -> float:
+        """By how many standard deviations it has been steadily worse at a small share, or 0."""
+        calls, failed, lead = self.steady
+        if lead <= 0 or self.outage or not self.usual_calls or failed / calls < self.usual + _FAINT:
+            return 0
+        # The square root makes the deviation the same for rare and for common failures.
+        excess = math.sqrt(failed / calls) - math.sqrt(self.usual)
+        return 2 * excess / math.sqrt(1 / calls + 1 / self.usual_calls)
 
     @property
     def normal(self) -> float:
@@ -133,8 +149,10 @@ def frozen(history: Sequence[CallerInterval]) -> CallerWatch:
         bursts = [
             each for each in spells if signals.mean(_evidence(each, median)) >= signals.STRIKE
         ]
+        calm = _sum(each for each in spells if each not in bursts)
         watch.callers[name] = WatchedCaller(
-            usual=_share(_sum(each for each in spells if each not in bursts)),
+            usual=_share(calm),
+            usual_calls=calm.total,
             version=max((each.total, version) for version, each in newest_first[0].items())[1],
             is_noisy=bool(bursts),
             # A hotfix must be judged by the breakdown that it is to end.
@@ -146,7 +164,7 @@ def frozen(history: Sequence[CallerInterval]) -> CallerWatch:
 def restart(watch: CallerWatch, shifted_ms: int, percent: float) -> None:
     """Drop the evidence from before a change of the share. Only a retry keeps the blame."""
     for each in watch.callers.values():
-        each.scores, each.well_calls = [], 0
+        each.scores, each.well_calls, each.steady = [], 0, (0, 0, 0)
         each.blame = each.blame if percent == watch.percent else 0
     watch.shifted_ms, watch.percent = shifted_ms, percent
 
@@ -158,6 +176,8 @@ def add(watch: CallerWatch, interval: CallerInterval) -> None:
         if (calls := _choose_version(caller, interval.calls.get(name, {}))).total:
             _maybe_end_outage(caller, calls)
             _add_calls(caller, interval.start_ms, calls)
+            if watch.percent <= _SMALL_PERCENT:
+                _add_steady(caller, calls, watch.percent / 100)
 
 
 def add_withdrawn(caller: WatchedCaller, start_ms: int, by_version: Mapping[str, Calls]) -> None:
@@ -195,6 +215,15 @@ def _add_calls(caller: WatchedCaller, start_ms: int, calls: Calls) -> None:
     caller.worse_from_ms = caller.worse_from_ms or start_ms
     caller.calls += calls.total
     caller.failed += calls.failed
+
+
+def _add_steady(caller: WatchedCaller, calls: Calls, share: float) -> None:
+    """Add an interval, unless it has more failures than the new version's share explains."""
+    most = calls.total * (caller.usual + share)
+    if calls.failed <= most + math.sqrt(most):
+        total, failed, lead = caller.steady
+        lead += 1 if _share(calls) > caller.usual + _FAINT / 4 else -1
+        caller.steady = total + calls.total, failed + calls.failed, lead
 
 
 def _add_relief(caller: WatchedCaller, start_ms: int, calls: Calls) -> None:

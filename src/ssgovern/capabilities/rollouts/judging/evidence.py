@@ -62,7 +62,12 @@ def _weigh_versions(rollout: Rollout, seen: Seen) -> Verdict | None:
     is_old_whole = seen.old >= rollout.old_instances - len(rollout.cohort)
     if strike is not None:
         route = tally.routes[strike.route] if strike.route else None
-        verdict = Verdict("strike", strike.signal, tally.summaries(), route)
+        # So few calls do not rule out a cache that only some of them use.
+        patient = circumstances(rollout)._replace(is_first_share=False)
+        is_early = strike.signal == "slow" and warm_up.is_excused(tally, strike.route, patient)
+        verdict = Verdict(
+            "suspicion" if is_early else "strike", strike.signal, tally.summaries(), route
+        )
     elif seen.new < rollout.needed and is_old_whole:
         verdict = Verdict("strike", counts=tally.summaries(), has_lost_instances=True)
     else:
@@ -138,6 +143,7 @@ def circumstances(rollout: Rollout) -> Circumstances:
     is_drawn = rollout.percent == ALL or not (rollout.sticky or plan.config)
     has_slow_callers = any(each.kind == "callers" for each in rollout.warnings)
     has_steps = bool(plan.config) or any(each != "confirm" for each in plan.steps[:-1])
+    was_withdrawn = any(each.sign == "slow" for each in rollout.events)
     return Circumstances(
         new_instances=rollout.running_new or 1,
         old_instances=rollout.running_old or rollout.old_instances or 1,
@@ -150,7 +156,9 @@ def circumstances(rollout: Rollout) -> Circumstances:
         was_side_by_side=has_steps and not rollout.is_alone,
         step_ms=None if rollout.is_alone else rollout.tally.through_ms - rollout.shifted_ms,
         trend_calls=min(WARM_UP_CALLS, 2 * plan.calls),
-        was_slow=any(each.sign == "slow" for each in rollout.events),
+        is_first_share=all(each.percent in (0, rollout.percent) for each in rollout.events),
+        was_slow=was_withdrawn and rollout.strikes > 0,
+        was_withdrawn=was_withdrawn,
     )
 
 

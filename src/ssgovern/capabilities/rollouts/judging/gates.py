@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging import baseline, judge, routes
+from ssgovern.capabilities.rollouts.judging import baseline, judge, routes, warm_up
 from ssgovern.capabilities.rollouts.judging.evidence import NO_CALLS_MS, circumstances
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
 from ssgovern.capabilities.rollouts.model import ALARM_WAIT, ALL, Rollout, Waiting
@@ -59,8 +59,7 @@ def lacks(rollout: Rollout, doubtful: tuple[str, str] | None) -> Waiting | None:
 def _doubt(rollout: Rollout, *, may_widen: bool, is_quiet: bool) -> Waiting | None:
     """Return what speaks against the new version in a step that has had its time and its calls."""
     plan, tally, given = rollout.plan, rollout.tally, circumstances(rollout)
-    # A small share keeps a cache cold, so a version that may be warming up gets one wider step.
-    may_warm = may_widen and tally.warming_share == given.share and not given.was_slow
+    may_warm = may_widen and warm_up.may_widen(tally, given)
     if route := routes.in_doubt(tally, plan.calls, ["slow"] if tally.warming_share else []):
         return "doubt", tally.routes[route].name
     is_slow = routes.in_doubt(tally, plan.calls) or not judge.is_calm(tally, plan.calls)

@@ -70,6 +70,9 @@ class Circumstances(NamedTuple):
     """The calls of an instance after which its slow calls must show a falling trend."""
     was_slow: bool = False
     """Whether it has had a strike for slow calls."""
+    was_withdrawn: bool = False
+    """Whether it has been withdrawn for slow calls, with or without a strike."""
+    is_first_share: bool = False
 
     def is_cold(self, tally: Tally) -> bool:
         """Whether the new instances are still warming up."""

@@ -17,6 +17,9 @@ _PARTS_MAX = 12
 _UNCLEAR_MS, _FALLING_MS = 600_000, 1_800_000
 """How long a step excuses slow calls that show no trend yet, and those that get fewer."""
 _DEVIATIONS = 1.5
+_EARLY_CALLS = 80
+"""The calls of an instance that must show a trend in the very first try."""
+_COLD_CALLS_MIN = 10
 
 
 def note_instances(tally: Tally, instances: int) -> None:
@@ -41,13 +44,31 @@ def is_excused(tally: Tally, key: str, given: Circumstances) -> bool:
     if given.step_ms is None or given.step_ms >= _FALLING_MS:
         return False
     parts = tally.trends.get(key, [])
-    is_unclear = _sum(parts)[0] < given.trend_calls * given.new_instances
-    return _is_falling(parts) or (is_unclear and given.step_ms < _UNCLEAR_MS and not given.was_slow)
+    needed, patience_ms = given.trend_calls, _UNCLEAR_MS
+    if given.is_first_share and given.was_withdrawn:
+        patience_ms = _FALLING_MS
+    elif given.is_first_share and not any(map(_is_mostly_slow, tally.trends.values())):
+        # An empty cache would miss on most calls. In later steps, warm instances hide that.
+        needed = min(needed, _EARLY_CALLS)
+    is_unclear = _sum(parts)[0] < needed * given.new_instances and given.step_ms < patience_ms
+    return _is_falling(parts) or (is_unclear and not given.was_slow)
+
+
+def may_widen(tally: Tally, given: Circumstances) -> bool:
+    """Whether a slow version gets one wider step, because a small share keeps a cache cold."""
+    if tally.warming_share != given.share or given.was_slow:
+        return False
+    return not given.was_withdrawn or any(map(_is_falling, tally.trends.values()))
 
 
 def note_excuse(tally: Tally, given: Circumstances) -> None:
     """Record the first share at which slow calls were excused."""
     tally.warming_share = tally.warming_share or given.share
+
+
+def _is_mostly_slow(parts: Sequence[tuple[int, int]]) -> bool:
+    calls, slow = _sum(parts)
+    return calls >= _COLD_CALLS_MIN and 2 * slow >= calls
 
 
 def _is_falling(parts: Sequence[tuple[int, int]]) -> bool:
