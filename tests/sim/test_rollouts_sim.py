@@ -29,6 +29,7 @@ from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import CriticalAlarm, Rollout
+from ssgovern.capabilities.telemetry.answers import SampleSeries
 from ssgovern.errors import OutcomeUnknownError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
@@ -66,6 +67,7 @@ class Story:
         self.answers: list[Rollout] = []
         self.is_bad = self.is_blind = self.spoils = self.breaks_caller = False
         self.critical: list[CriticalAlarm] = []
+        self.leaks = False
         self._spoilt_until_s = 0.0
         self.counts: Counter[tuple[int, str, bool]] = Counter()
         self.running: dict[str, Any] = {}
@@ -92,10 +94,34 @@ class Story:
         telling |= {"tell_yield": self._tell_yield, "tell_worse": self._tell_worse}
         telling |= {"critical": self._critical, "reported": self._nothing}
         callers = SimpleNamespace(watch=self._watch, counts=self._of_callers, route=self._route)
-        return SimpleNamespace(counts=self._counts, began=self._began, callers=callers, **telling)
+        reader = SimpleNamespace(if_known=self._samples, series=self._nothing)
+        return SimpleNamespace(
+            counts=self._counts, began=self._began, callers=callers, reader=reader, **telling
+        )
 
-    async def _nothing(self) -> list[Any]:
+    async def _nothing(self, *_: object, **_named: object) -> list[Any]:
         return []
+
+    async def _samples(self, query: Any) -> Any:
+        """With `leaks`, the heap of v2 is full after six minutes with calls."""
+
+        def series(host: int, name: str, value: Any) -> SampleSeries:
+            times_ms = range(int(query.since), int(query.until), 30_000)
+            names = {"machine": "", "service": "orders", "instance": f"127.0.0.{host}:80"}
+            points = [(each, value(each), value(each)) for each in times_ms]
+            return SampleSeries(
+                **names, name=f"jvm.memory.{name}", labels="area=heap", points=points
+            )
+
+        def used(time_ms: int) -> float:
+            return 1e8 + 25e6 * sum(e[0] < time_ms and e[1] == "v2" for e in self.counts)
+
+        heaps = [
+            series(1, "used_after_last_gc", lambda _: 1e8),
+            series(2, "used_after_last_gc", used),
+            series(2, "limit", lambda _: 1e9),
+        ]
+        return SimpleNamespace(series=heaps if self.leaks else [])
 
     async def _critical(self, _rollout: Rollout) -> list[CriticalAlarm]:
         return self.critical
@@ -245,11 +271,11 @@ class Story:
         text = f"{{kind: route, service: orders, rules: [{', '.join(rules)}]}}"
         self.as_team(lambda e: e.configuration.publish(DocumentName("orders", "route").item, text))
 
-    def deploy(self, version: str, port: int) -> Any:
+    def deploy(self, version: str, port: int, host: str = "127.0.0.9") -> Any:
         """Start an instance that the pipeline does not manage, and return its process."""
         self.running.setdefault(version, None)
         self.supervised[version] = 1
-        place = {"host": "127.0.0.9", "port": port}
+        place = {"host": host, "port": port}
         return self.as_team(lambda e: e.register("orders", version=version, **place))
 
     def start_old_version(self) -> None:
@@ -524,3 +550,29 @@ def test_a_deployment_without_a_rollout_is_judged_across_drivers(
         [notice] = story.notices
         assert notice.startswith("worse: v2 fails more calls than v1")
         assert story.world.errors == []
+
+
+@pytest.mark.parametrize("how", ["deployed", "promoted", "held"])
+def test_a_leak_is_found_after_the_first_verdict_and_a_restart(
+    monkeypatch: pytest.MonkeyPatch, how: str
+) -> None:
+    """Regression: a leaking deployment stayed "no worse"."""
+    with story_of(monkeypatch, 12, 1) as story:
+        story.leaks, story.supervised = True, {"v1": 1}
+        if how == "deployed":
+            story.start_old_version()
+            story.wait(30.0)
+            story.deploy("v2", 80, "127.0.0.2")
+        else:
+            story.begin(steps=[50, "confirm"] if how == "held" else [50])
+        story.wait(200.0)
+        assert story.notices == []
+        story.nodes[1].kill()
+        story.world.after(2.0, story.nodes[1].start)
+        if how == "held":
+            assert "(signal: memory)" in wording.outcome(story.reach("rolled-back", 150.0))
+        else:
+            story.until(lambda: story.notices, 150.0)
+            assert story.notices[0].startswith("worse: v2 holds more memory than v1")
+        story.wait(35.0)
+        assert (len(story.notices), story.world.errors) == (0 if how == "held" else 1, [])

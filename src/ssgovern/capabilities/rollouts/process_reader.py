@@ -54,10 +54,12 @@ class ProcessReader:
             self._through_ms = until_ms
         new, old = [], []
         for (name, version), series in [*self._series.items()]:
-            if all(each[-1][0] < oldest_ms for each in series.values()):
+            last_ms = max((each[-1][0] for each in series.values()), default=0)
+            if last_ms < oldest_ms:
                 del self._series[name, version]
                 self._limits.pop(name, None)
-            elif version == rollout.plan.to:
+            # A process of an earlier attempt must not count against this one.
+            elif version == rollout.plan.to and last_ms >= rollout.started_ms:
                 new.append(ProcessFigures(name, series, self._limits.get(name, 0)))
             elif version in rollout.old_versions:
                 old.append(ProcessFigures(name, series))
@@ -93,9 +95,8 @@ class ProcessReader:
             for signal in RESOURCE_SIGNALS:
                 value = QUANTITIES[signal.of_java if is_java else signal.of_python].value(readings)
                 if value is not None:
-                    series.setdefault(signal.name, deque(maxlen=_POINTS_MAX)).append(
-                        (time_ms, value)
-                    )
+                    points = series.setdefault(signal.name, deque(maxlen=_POINTS_MAX))
+                    points.append((time_ms, value))
             if limit := QUANTITIES["heap_limit"].value(readings):
                 self._limits[name] = limit
             elif pythons.get(name) in free and "memory" in series:

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
 from ssgovern.bilingual import LANGUAGES
 from ssgovern.capabilities.rollouts import limits, summary, wording
+from ssgovern.capabilities.rollouts.commands import progress
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
@@ -248,6 +250,28 @@ def test_a_watch_that_an_older_node_has_stored_goes_on() -> None:
     )
     assert run.serve(900, {}) == ("retiring", 100)
     assert not run.rollout.is_worker
+
+
+def test_waiting_prints_each_reason_once_in_a_step(
+    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Regression: "looks worse" was repeated for minutes about a good release."""
+    run = Release()
+    run.serve(40, {})
+    waits = ("doubt", "calls", "doubt", "calls", "doubt", "counts", "counts", "calls")
+    states = [run.rollout.model_copy(update={"waits_for": e}, deep=True) for e in waits]
+    run.serve(3_000, {})
+    states.append(run.rollout.model_copy(update={"state": "done"}))
+
+    async def newest(_operation: str) -> Rollout:
+        return states.pop(0)
+
+    monkeypatch.setattr(progress, "_POLL_S", 0)
+    client: Any = SimpleNamespace(rollout=newest, json=False)
+    assert asyncio.run(progress.follow(client, client, states[0], "", 0)) == 0
+    printed = capsys.readouterr().err
+    texts = "not conclusive", "counts are unavailable", "waiting for calls", "worse"
+    assert [printed.count(each) for each in texts] == [1, 1, 2, 0]
 
 
 # --- the old version's part ----------------------------------------------------------------
