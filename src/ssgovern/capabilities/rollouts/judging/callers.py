@@ -72,20 +72,20 @@ class WatchedCaller:
     blame: int = 0
     """Grows each time that its failures come and go with the new version."""
     withdrawals: int = 0
-    usual_calls: int = 0
-    """The calls behind `usual`."""
+    calm: tuple[int, float] = (0, 0)
+    """Its calls before the change, and the share that failed, apart from even short bursts."""
     steady: tuple[int, int, int] = (0, 0, 0)
     """At a small share and apart from bursts: calls, failures, and worse minus other intervals."""
 
     @property
     def faint_harm(self) -> float:
         """By how many standard deviations it has been steadily worse at a small share, or 0."""
-        calls, failed, lead = self.steady
-        if lead <= 0 or self.outage or not self.usual_calls or failed / calls < self.usual + _FAINT:
+        (calls, failed, lead), (calm_calls, calm) = self.steady, self.calm
+        if lead <= 0 or self.outage or not calm_calls or failed / calls < calm + _FAINT:
             return 0
         # The square root makes the deviation the same for rare and for common failures.
-        excess = math.sqrt(failed / calls) - math.sqrt(self.usual)
-        return 2 * excess / math.sqrt(1 / calls + 1 / self.usual_calls)
+        excess = math.sqrt(failed / calls) - math.sqrt(calm)
+        return 2 * excess / math.sqrt(1 / calls + 1 / calm_calls)
 
     @property
     def normal(self) -> float:
@@ -149,10 +149,12 @@ def frozen(history: Sequence[CallerInterval]) -> CallerWatch:
         bursts = [
             each for each in spells if signals.mean(_evidence(each, median)) >= signals.STRIKE
         ]
-        calm = _sum(each for each in spells if each not in bursts)
+        intervals = [_sum(each.values()) for each in newest_first]
+        # A spell can hide a short burst, which would then hide faint harm.
+        calm = _sum(each for each in intervals if not _is_burst(each, median + _TOLERATED))
         watch.callers[name] = WatchedCaller(
-            usual=_share(calm),
-            usual_calls=calm.total,
+            usual=_share(_sum(each for each in spells if each not in bursts)),
+            calm=(calm.total, _share(calm)),
             version=max((each.total, version) for version, each in newest_first[0].items())[1],
             is_noisy=bool(bursts),
             # A hotfix must be judged by the breakdown that it is to end.
@@ -219,11 +221,16 @@ def _add_calls(caller: WatchedCaller, start_ms: int, calls: Calls) -> None:
 
 def _add_steady(caller: WatchedCaller, calls: Calls, share: float) -> None:
     """Add an interval, unless it has more failures than the new version's share explains."""
-    most = calls.total * (caller.usual + share)
-    if calls.failed <= most + math.sqrt(most):
+    _, calm = caller.calm
+    if not _is_burst(calls, calm + share):
         total, failed, lead = caller.steady
-        lead += 1 if _share(calls) > caller.usual + _FAINT / 4 else -1
+        lead += 1 if _share(calls) > calm + _FAINT / 4 else -1
         caller.steady = total + calls.total, failed + calls.failed, lead
+
+
+def _is_burst(calls: Calls, failing: float) -> bool:
+    expected = calls.total * failing
+    return calls.failed > expected + 2 * math.sqrt(expected)
 
 
 def _add_relief(caller: WatchedCaller, start_ms: int, calls: Calls) -> None:
