@@ -129,16 +129,9 @@ def show(target: Target, rollout: Rollout) -> None:
         (wording.old_side(rollout, old), rollout.running_old, old),
     )
     click.echo()
+    others = map(str.upper, signals.COUNTED)
     print_table(
-        (
-            "VERSION",
-            "INSTANCES",
-            "CALLS",
-            "FAILED",
-            "SLOW",
-            "P95",
-            *map(str.upper, signals.COUNTED),
-        ),
+        ("VERSION", "INSTANCES", "CALLS", "FAILED", "SLOW", "P95", *others),
         [
             [
                 *(name, *map(str, (running, e.calls, e.failed, e.slow)), f"{e.p95_ms:g} ms"),

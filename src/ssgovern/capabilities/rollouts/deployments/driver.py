@@ -71,9 +71,8 @@ class DeploymentDriver:
         self._watches = {each: self._watches.get(each, {}) for each in self._due_ms}
         due = [item for item, due_ms in self._due_ms.items() if due_ms <= self._wall_ms()]
         reviews = sorted(filter(self._has_verdicts, due), key=self._due_ms.__getitem__)
-        due = [e for e in due if not self._has_verdicts(e)] + reviews[
-            : limits.DEPLOYMENTS_REVIEWED_MAX
-        ]
+        due = [each for each in due if not self._has_verdicts(each)]
+        due += reviews[: limits.DEPLOYMENTS_REVIEWED_MAX]
         steps = [partial(self._record), *(partial(self._judge, each) for each in due)]
         if searches:
             steps.insert(0, partial(self._search))

@@ -27,7 +27,7 @@ SignalName = Literal[
     "gc-time",
     "threads",
 ]
-"""The last three are those of `resources`."""
+"""The names in `SIGNALS` and in `resources.RESOURCE_SIGNALS`, and `silent`."""
 Evidence = list[float]
 
 GUESSES = (2.0, 5.0, 20.0, 100.0)
@@ -90,7 +90,7 @@ class Signal(NamedTuple):
     """How a verdict words it. `{new}` and `{old}` are the versions."""
     test: Callable[[Signal, Comparison], Evidence | None]
     """Judges the totals of an interval. It returns None if the interval shows nothing."""
-    count: Text | None = None
+    counted: Text | None = None
     """If collectors count its events under its name, the words for a number of them."""
     tolerated: float = 1.5
     """How many times the old version's share of bad events is no fault."""
@@ -227,7 +227,7 @@ SIGNALS = (
             "callers have ejected instances of {new} from their load balancing",
             "调用方已把 {new} 的实例从负载均衡中摘除",
         ),
-        count=Text("ejected in {} of its callers' reports", "{} 次处于被摘除状态"),
+        counted=Text("ejected in {} of its callers' reports", "{} 次处于被摘除状态"),
         test=_more_per_instance,
         tolerated=_CLEARLY,
         evidence_max=8.0,
@@ -236,13 +236,13 @@ SIGNALS = (
     _status(
         "4xx",
         Text("{new} answers more calls with 4xx than {old}", "{new} 的 4xx 应答多于 {old}"),
-        count=Text("{} answered with 4xx", "{} 次应答为 4xx"),
+        counted=Text("{} answered with 4xx", "{} 次应答为 4xx"),
         better_than=("failing",),
     ),
     _status(
         "3xx",
         Text("{new} redirects more calls than {old}", "{new} 重定向的调用多于 {old}"),
-        count=Text("{} redirected", "{} 次被重定向"),
+        counted=Text("{} redirected", "{} 次被重定向"),
         better_than=("failing", "4xx"),
     ),
     _errors(
@@ -251,12 +251,12 @@ SIGNALS = (
             "{new}'s calls to its dependencies fail more often than {old}'s",
             "{new} 对其依赖的调用比 {old} 更常失败",
         ),
-        count=Text("{} calls to dependencies failed", "对依赖的调用有 {} 次失败"),
+        counted=Text("{} calls to dependencies failed", "对依赖的调用有 {} 次失败"),
     ),
     _errors(
         "error-logs",
         Text("{new} logs more errors than {old}", "{new} 的错误日志多于 {old}"),
-        count=Text("{} error log lines", "{} 行错误日志"),
+        counted=Text("{} error log lines", "{} 行错误日志"),
     ),
     Signal(
         "slow",
@@ -269,7 +269,9 @@ SIGNALS = (
 )
 """The first that strikes is named. `silent` has no events to compare; see `judge`."""
 OUTCOMES = tuple(each for each in SIGNALS if each.is_outcome)
-COUNTED = {e.name: e.count for e in sorted(SIGNALS, key=lambda e: e.name == "ejected") if e.count}
+COUNTED = {
+    e.name: e.counted for e in sorted(SIGNALS, key=lambda e: e.name == "ejected") if e.counted
+}
 """The signals that collectors count besides the calls, in the order in which they are shown."""
 FINDINGS: dict[str, Text] = {
     **{each.name: each.finding for each in SIGNALS},
