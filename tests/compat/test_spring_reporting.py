@@ -177,14 +177,18 @@ def test_a_servlet_application_is_shown(watched: Watched, release: str, logging:
     for sample in ("system.cpu.utilization", "system.filesystem.utilization", "system.network.io"):
         assert sample in json.dumps(watched.ask("machines"))
 
-    clients = ["feign"] if release == "boot2" else ["feign", "template", "web"]
+    clients = ["feign", "template", "web"]
     address = f"127.0.0.1:{watched.flaky.ports[0]}"
+    closed_port = free_port()
     for client in clients:
         assert watched.call(app, f"/fixed/{client}/{watched.flaky.ports[0]}") == 200
+        assert watched.call(app, f"/fixed/{client}/{closed_port}") == 500
     assert watched.call(app, "/sell/item/last") == 200
     # What is left of the last interval arrives while the application stops.
     app.stop()
-    assert watched.counts("service", caller=name)[address] == (len(clients), 0)
+    counts = watched.counts("service", caller=name)
+    assert (counts[address], counts[f"127.0.0.1:{closed_port}"]) == ((3, 0), (3, 3))
+    assert app.said().count("A RestTemplate streams its uploads") == (release == "boot2")
     assert sold(watched, name) == [21]
 
 

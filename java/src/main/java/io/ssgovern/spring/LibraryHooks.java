@@ -70,6 +70,8 @@ final class LibraryHooks implements ImportSelector {
       }
       if (isJakarta) {
         hooks.add("gateways.MvcGatewayCalls");
+      } else {
+        Collections.addAll(hooks, "clients.RestTemplateOutside", "clients.WebClientOutside");
       }
       if (ClassUtils.isPresent(Libraries.SENTINEL, null)) {
         hooks.add("sentinel.SentinelHandover");

@@ -7,6 +7,7 @@ import java.time.Duration;
 import java.util.concurrent.Callable;
 import org.apache.commons.logging.LogFactory;
 import org.slf4j.LoggerFactory;
+import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.cloud.openfeign.FeignClient;
@@ -82,6 +83,17 @@ class Reported {
   @Bean(autowireCandidate = false)
   static RestTemplate plain() {
     return new RestTemplate();
+  }
+
+  /** Only Spring 5 has this field. */
+  @Bean(autowireCandidate = false)
+  static RestTemplate streaming() {
+    RestTemplate client = new RestTemplate();
+    DirectFieldAccessor factory = new DirectFieldAccessor(client.getRequestFactory());
+    if (factory.isWritableProperty("bufferRequestBody")) {
+      factory.setPropertyValue("bufferRequestBody", false);
+    }
+    return client;
   }
 
   @Bean
