@@ -50,7 +50,7 @@ cart() {
             -Dmaven.repo.local="$CACHE/maven" -Dmaven.test.skip
     done
     java -Djarmode=tools -jar cart/spring/target/cart.jar extract --destination cart/image/app
-    jlink --add-modules java.se,jdk.unsupported,jdk.crypto.ec,jdk.management,jdk.net,jdk.httpserver \
+    jlink --add-modules java.se,jdk.unsupported,jdk.crypto.ec,jdk.management,jdk.net \
         --output cart/image/java
     cart/image/java/bin/java -Xshare:dump
 }

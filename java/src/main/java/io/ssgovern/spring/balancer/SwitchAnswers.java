@@ -27,7 +27,7 @@ public final class SwitchAnswers implements AutoCloseable {
   static final String HEADER = "ssg-switch";
 
   private final Map<String, Answer> answers = new ConcurrentHashMap<>();
-  private HttpServer server;
+  private Server server;
 
   Endpoint endpointOf(String service, Refusal thrown) {
     String key = Facts.quote(thrown.rule, "");
@@ -41,44 +41,55 @@ public final class SwitchAnswers implements AutoCloseable {
 
   private synchronized InetSocketAddress address() {
     if (server == null) {
-      // Otherwise each answer's body waits 40 ms for the acknowledgement of its headers.
-      System.getProperties().putIfAbsent("sun.net.httpserver.nodelay", "true");
       try {
-        server =
-            HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 1024);
+        server = new Server();
       } catch (IOException e) {
         throw new UncheckedIOException("cannot open a loopback port for a switch's answer", e);
+      } catch (NoClassDefFoundError e) {
+        throw new IllegalStateException(
+            "a switch's answer needs the module jdk.httpserver; add it to this Java runtime", e);
       }
-      server.setExecutor(Executors.newCachedThreadPool(Daemons.named("ssgovern-switch")));
-      server.createContext("/", this::answer);
-      server.start();
     }
-    return server.getAddress();
-  }
-
-  private void answer(HttpExchange exchange) throws IOException {
-    try {
-      StreamUtils.drain(exchange.getRequestBody());
-      Answer answer = answers.get(String.valueOf(exchange.getRequestHeaders().getFirst(HEADER)));
-      if (answer == null) {
-        exchange.sendResponseHeaders(503, -1);
-        return;
-      }
-      answer.headers.forEach(exchange.getResponseHeaders()::set);
-      boolean hasBody = answer.body.length > 0 && !"HEAD".equals(exchange.getRequestMethod());
-      exchange.sendResponseHeaders(answer.status, hasBody ? answer.body.length : -1);
-      if (hasBody) {
-        exchange.getResponseBody().write(answer.body);
-      }
-    } finally {
-      exchange.close();
-    }
+    return server.http.getAddress();
   }
 
   @Override
   public synchronized void close() {
     if (server != null) {
-      server.stop(0);
+      server.http.stop(0);
+    }
+  }
+
+  /** A class of its own, so that a runtime without jdk.httpserver can still load the bean. */
+  private final class Server {
+    final HttpServer http;
+
+    Server() throws IOException {
+      // Otherwise each answer's body waits 40 ms for the acknowledgement of its headers.
+      System.getProperties().putIfAbsent("sun.net.httpserver.nodelay", "true");
+      http = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 1024);
+      http.setExecutor(Executors.newCachedThreadPool(Daemons.named("ssgovern-switch")));
+      http.createContext("/", this::answer);
+      http.start();
+    }
+
+    private void answer(HttpExchange exchange) throws IOException {
+      try {
+        StreamUtils.drain(exchange.getRequestBody());
+        Answer answer = answers.get(String.valueOf(exchange.getRequestHeaders().getFirst(HEADER)));
+        if (answer == null) {
+          exchange.sendResponseHeaders(503, -1);
+          return;
+        }
+        answer.headers.forEach(exchange.getResponseHeaders()::set);
+        boolean hasBody = answer.body.length > 0 && !"HEAD".equals(exchange.getRequestMethod());
+        exchange.sendResponseHeaders(answer.status, hasBody ? answer.body.length : -1);
+        if (hasBody) {
+          exchange.getResponseBody().write(answer.body);
+        }
+      } finally {
+        exchange.close();
+      }
     }
   }
 }
