@@ -156,7 +156,8 @@ def test_updates_wait_for_a_dead_host(shop: Installation) -> None:
         shop.settle()
         shop.members()
     assert not set(before) & set(shop.node_uids())
-    assert not re.findall(r".*(?:firewall|takes part again|ERROR).*", shop.run(NODE_LOGS))
+    false_alarms = r".*(?:firewall|takes part again|waiting for a registry|ERROR).*"
+    assert not re.findall(false_alarms, shop.run(NODE_LOGS))
     until_in_sync(shop)
     shop.run("kubectl delete pod -l app=plain --wait=false")
 

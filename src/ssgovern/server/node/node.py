@@ -335,6 +335,7 @@ class Node:
             token=ChallengeResponder(nodes.answer, nodes.older),
         )
         client._session.before_call = before_forwarding
+        client._session._nodes.warns_of_waiting = False
         return client
 
     # --- recovery --------------------------------------------------------------------------

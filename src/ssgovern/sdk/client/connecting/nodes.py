@@ -93,6 +93,8 @@ class Nodes:
         self._on_state = on_state
         self.on_moved = on_moved
         """Called with the old and the new address when the client's own machine changes address."""
+        self.warns_of_waiting = True
+        """False for a node's client of itself, whose address cannot be wrong."""
         self.map = ClientMap()
         self.spread = Spread(hello.session_id, self.map, lambda: holdings().shards())
         self.links = NodeLinks(hello, runtime, self, tls, credential)
@@ -517,7 +519,7 @@ class Nodes:
             waiting.cancel()
 
     def _warn_if_unconnected(self) -> None:
-        if self.home is None and not self._closed:
+        if self.warns_of_waiting and self.home is None and not self._closed:
             addresses = ", ".join(map(str, self._addresses))
             reason = self.refusal or self.state.reason or "no answer yet"
             _logger.warning(
