@@ -28,6 +28,9 @@ class SmallNacos:
         self.port = 0
         self.version, self.context_path = "2.2.3", "/nacos"
         self.is_down = False
+        self.cluster: list[SmallNacos] = []
+        self.unindexed: list[dict[str, Any]] = []
+        """The instances that this server has, but omits until they change."""
         self.requests = Counter[str]()
         self.namespaces: dict[str, tuple[str, str]] = {}
         self.hosts: dict[Key, dict[tuple[str, str], dict[str, Any]]] = {}
@@ -49,6 +52,9 @@ class SmallNacos:
             return (200, {"accessToken": _TOKEN}) if is_known else (403, "user not found!")
         if headers.get("authorization") != f"Bearer {_TOKEN}":
             return 403, "user not found!"
+        if self.cluster and path.startswith("/v1/core/cluster/"):
+            rows = {each: {"address": f"127.0.0.1:{each.port}"} for each in self.cluster}
+            return 200, rows[self] if path.endswith("self") else list(rows.values())
         if path == "/v1/cs/configs":
             return self._configs(method, fields, headers)
         if path == "/v1/console/namespaces":
@@ -73,6 +79,8 @@ class SmallNacos:
     def _listed(self, key: Key) -> list[dict[str, Any]]:
         listed = []
         for place, host in self.hosts.get(key, {}).items():
+            if host in self.unindexed:
+                continue
             update = self.updates.get((key, *place), {})
             metadata = host["metadata"] | update.get("metadata", {})
             listed.append(host | update | {"metadata": metadata, "valid": host["healthy"]})

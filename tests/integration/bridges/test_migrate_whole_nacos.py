@@ -70,6 +70,30 @@ def test_a_nacos_that_returns_empty_deletes_nothing(move: Move, nacos: SmallNaco
         assert here() == [(1, "1")] * 3
 
 
+def test_a_copy_that_one_server_omits_is_written_again(move: Move, nacos: SmallNacos) -> None:
+    """Regression: after an overload, one server of a real Nacos lacked a copy for good."""
+    move.new.instance("POST", "orders", 8001)
+    with small_nacos() as second:
+        second.hosts, move.url = nacos.hosts, f"{move.url},http://{HOST}:{second.port}"
+        second.cluster = nacos.cluster = [nacos, second]
+        with move.bridge():
+            move.until(lambda: move.old.ports("orders"), [(8001, True)])
+            [hosts] = nacos.hosts.values()
+            second.unindexed = list(hosts.values())
+            move.says(f"because Nacos's server {HOST}:{second.port} omits it")
+            assert list(hosts.values()) != second.unindexed
+
+
+def test_a_server_that_is_added_to_the_url_continues_the_move(move: Move) -> None:
+    """Regression: a name that sorted first began a second move, beside the first one's copies."""
+    move.old.instance("POST", "orders", 8001)
+    added, move.url = move.url, move.url.replace(HOST, "localhost")
+    with move.bridge():
+        move.until(lambda: "current: 1 instance copied" in move.run("doctor").stdout, wanted=True)
+    planned = move.run("migrate", "bridge", f"{added},{move.url}", "--dry-run")
+    assert "0 changes to make" in planned.stderr, planned
+
+
 def test_an_item_that_returns_is_not_deleted_again(move: Move) -> None:
     """Both sides deleted it while no bridge ran, so the ledger still has its old content."""
     move.old.publish("a", "1")

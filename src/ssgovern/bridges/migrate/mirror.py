@@ -145,6 +145,10 @@ class Mirror:
         orphans = [key for key in self.copies if key not in originals and key not in occupied]
         return changes if is_partial else changes + self._removals(orphans, target, now_s)
 
+    def wanted(self, key: ServiceAddress) -> SideInstance | None:
+        """Return an existing copy as the last plan wanted it; None if its original was missing."""
+        return self._wanted[key][1] if key in self._wanted and key in self.copies else None
+
     def on_applied(self, change: CopyChange, now_s: float) -> None:
         """Record that the target accepted a change."""
         key, until_s = change.copy.key, now_s + self._traits.lag_s

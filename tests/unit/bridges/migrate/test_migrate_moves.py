@@ -141,7 +141,7 @@ class World:
         planner.outward.on_listed(self._catalogue, now_s)
         lost = {it.listed.connection for it in self.ours.values() if it.ends_s < math.inf}
         lost = lost if self.is_at_nacos else set()
-        lists = CycleLists(theirs, ours, lost, is_nacos_awaited=self.nacos_fault == "slow")
+        lists = CycleLists(theirs, ours, lost, {}, is_nacos_awaited=self.nacos_fault == "slow")
         inward, outward = planner.decide(lists, now_s)
         for address, write in () if theirs is None else outward.updates.items():
             assert isinstance(write, HandOver)

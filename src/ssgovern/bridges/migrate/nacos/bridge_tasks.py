@@ -18,17 +18,16 @@ from ssgovern.bridges.migrate.nacos.register import MoveRegister
 from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances
 from ssgovern.bridges.migrate.nacos.values import LeftBehind
 from ssgovern.bridges.migrate.progress import BridgeProgress
-from ssgovern.bridges.migrate.sides.side import NameFilter, unwrapped
+from ssgovern.bridges.migrate.sides.side import NameFilter, OldRegistryError, unwrapped
 from ssgovern.cli.doctor.bridges import STALE_MS, BridgeReport
 from ssgovern.cli.options import Target
 from ssgovern.errors import SsGovernError
 from ssgovern.protocols.nacos.names import NacosNames
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.server.api.cluster_client import ClusterClient
 
 _REPORT_S, _FINISH_S, _MEMBERS_S = 5.0, 0.5, 3.0
-_ITEM_INTERVALS = 2
+_ITEM_INTERVALS, _SERVER_INTERVALS = 2, 10
 _LINES_MAX, _LINE_CHARS_MAX = 10, 400
 _wall_ms = RealRuntime().wall_ms
 
@@ -52,16 +51,16 @@ class NacosMove:
     def __init__(
         self,
         target: Target,
-        client: ClusterClient,
+        register: MoveRegister,
         nacos: OldNacosClient,
         options: MoveOptions,
         progress: BridgeProgress,
     ) -> None:
         self._options, self.progress, self.is_dry = options, progress, options.dry_run
-        self.client, self.nacos = client, nacos
-        name = options.name or min(each.authority for each in nacos.http.servers)
+        self.register, self.nacos = register, nacos
+        self.client = client = register.client
         # Two clusters that bridge to one Nacos need different names, as with `from-nacos`.
-        origins = f"nacos/{name}", "/".join(filter(None, ("ss-govern", options.name)))
+        origins = register.origin, "/".join(filter(None, ("ss-govern", options.name)))
         wanted = NameFilter(skipped=options.skipped)
         sides = (
             TheirInstances(NacosReader(nacos), NacosNames(target.namespace), options.ttl),
@@ -72,7 +71,6 @@ class NacosMove:
         )
         self.cycle = NacosCycle(sides, planner, wanted, progress, is_dry=options.dry_run)
         self.items = ItemExchange(self.cycle, client, wanted, progress, is_dry=options.dry_run)
-        self.register = MoveRegister(client, origins[0])
         self._report = BridgeReport(origins[0], _wall_ms())
         self._in_step_ms = {"instances": 0, "items": 0}
         self._named: set[LeftBehind] = set()
@@ -119,6 +117,9 @@ class NacosMove:
             tasks.create_task(_paced(self._copy_instances, options.interval))
             tasks.create_task(_paced(self._copy_items, _ITEM_INTERVALS * options.interval))
             tasks.create_task(_paced(self._send_report, min(_REPORT_S, 5 * options.interval)))
+            if cycle.planner.writes_nacos:
+                interval_s = _SERVER_INTERVALS * options.interval
+                tasks.create_task(_paced(self._compare_servers, interval_s))
 
     async def _find_members(self) -> None:
         members = self.cycle.nacos.members
@@ -128,6 +129,14 @@ class NacosMove:
             self.progress.problem("members", f"cannot ask every server of Nacos: {members.gaps[0]}")
         else:
             self.progress.solved("members", "every server of Nacos answers again")
+
+    async def _compare_servers(self) -> None:
+        try:
+            await self.cycle.nacos.compare_servers()
+        except OldRegistryError as error:
+            self.progress.problem("servers", f"cannot compare the servers of Nacos: {error}")
+        else:
+            self.progress.solved("servers")
 
     async def _copy_instances(self) -> None:
         began_ms = _wall_ms()

@@ -9,7 +9,8 @@ Each side gets a copy of every instance that is registered only on the other. On
    printed with its reason. The next cycle plans again what has failed or has not fitted.
 4. **Report** what lasts: a switch, stranded instances, and held or rejected copies.
 
-Other tasks renew the copies, exchange configuration and store the report; see `bridge_tasks.py`.
+Other tasks renew the copies, compare Nacos's servers with each other, exchange configuration and
+store the report; see `bridge_tasks.py`.
 
 Invariant: a slow Nacos never holds up our side. While it is awaited, cycles go on without it.
 """
@@ -64,7 +65,7 @@ class NacosCycle:
     async def run(self, **strictness: bool) -> bool:
         """Run one cycle; return whether it has reached both sides. See `Bridge.step` for errors."""
         theirs = await self._both(self._read_ours(**strictness), self._read_nacos(**strictness))
-        lists = CycleLists(theirs, self._our_list, self.ours.lost)
+        lists = CycleLists(theirs, self._our_list, self.ours.lost, self.nacos.omitted)
 
         inward, outward = self.planner.decide(lists, self._clock())
 
@@ -78,7 +79,7 @@ class NacosCycle:
 
     async def _run_without_nacos(self) -> None:
         await self._read_ours()
-        lists = CycleLists(None, self._our_list, self.ours.lost, is_nacos_awaited=True)
+        lists = CycleLists(None, self._our_list, self.ours.lost, {}, is_nacos_awaited=True)
         inward, _ = self.planner.decide(lists, self._clock())
         await self._write_ours(inward)
         self._report_switch()

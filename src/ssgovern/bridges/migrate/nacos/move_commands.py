@@ -14,6 +14,7 @@ from ssgovern.bridges.migrate.nacos import ending
 from ssgovern.bridges.migrate.nacos.bridge_tasks import MoveOptions, NacosMove
 from ssgovern.bridges.migrate.nacos.check.steps import NacosCheck
 from ssgovern.bridges.migrate.nacos.client import OldNacosClient
+from ssgovern.bridges.migrate.nacos.register import find_move
 from ssgovern.bridges.migrate.nacos.translation import SILENCE_S_MAX
 from ssgovern.bridges.migrate.nacos.users.tokens import stop_issuing
 from ssgovern.bridges.migrate.options import (
@@ -33,7 +34,6 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted
-from ssgovern.errors import PermissionDeniedError
 from ssgovern.protocols.nacos.names import BRIDGE_HEADER
 from ssgovern.server.api.cluster_client import ClusterClient
 
@@ -146,13 +146,10 @@ async def _run(
     server = OldNacosClient(http, credentials, {BRIDGE_HEADER: "1"})
     client = ClusterClient(lambda: connected(target, name="ss-govern migrate"))
     progress = BridgeProgress(as_json=target.json, with_time=with_time)
-    move = NacosMove(target, client, server, options, progress)
+    names = [options.name] if options.name else [each.authority for each in http.servers]
     try:
-        try:
-            await move.register.is_finished()
-        except PermissionDeniedError:
-            raise PermissionDeniedError("this command needs a token with the role admin") from None
-        return await work(move)
+        register = await find_move(client, names)
+        return await work(NacosMove(target, register, server, options, progress))
     except OldRegistryError as error:
         return fail(error, as_json=target.json)
     finally:

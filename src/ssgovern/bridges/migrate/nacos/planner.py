@@ -37,6 +37,8 @@ class CycleLists(NamedTuple):
     ours: list[PlacedInstance] | None
     lost: set[str]
     """The connections to our nodes that a balancer seems to have cut."""
+    omitted: dict[ServiceAddress, str]
+    """The copies that one of Nacos's servers omits, each with that server."""
     is_nacos_awaited: bool = False
     """Whether Nacos's list is missing because it is slow, and not because it has failed."""
 
@@ -87,6 +89,7 @@ class CyclePlanner:
         if has_nacos and self.writes_nacos:
             outward = self.outward.plan(ours.source if has_ours else None, nacos.target, now_s)
             outward = self._note_undone(outward, nacos.target, now_s)
+            outward += self._repairs(lists.omitted, outward, now_s)
         elif not lists.is_nacos_awaited:
             self._recovered_at_s = now_s + _RECOVERY_S
         return self._plan(inward, now_s, to_nacos=False), self._plan(outward, now_s, to_nacos=True)
@@ -112,6 +115,18 @@ class CyclePlanner:
             if not isinstance(updates.get(each.copy.key), HandOver):
                 plan.copies.append(each._replace(why=_HAS_MOVED if _is_double(each) else why))
         return plan
+
+    def _repairs(
+        self, omitted: dict[ServiceAddress, str], changes: list[CopyChange], now_s: float
+    ) -> list[CopyChange]:
+        if self.switches.is_switching(now_s):
+            # The servers' lists lag during a switch, and more writes would only add to that.
+            return []
+        return [
+            PutCopy(copy, None, f"Nacos's server {omitted[key]} omits it")
+            for key in sorted(omitted.keys() - {each.copy.key for each in changes})
+            if (copy := self.outward.wanted(key))
+        ]
 
     def _note_undone(
         self, changes: list[CopyChange], listed: list[PlacedInstance], now_s: float

@@ -56,11 +56,16 @@ class NacosReader:
         self._items: dict[NacosKey, ItemState] = {}
         self._rows: dict[NacosKey, object] = {}
 
+    async def hosts(self, namespaces: Iterable[str]) -> dict[NacosKey, tuple[NacosHost, ...]]:
+        """Return only the instances of some namespaces, in all groups."""
+        listed = await for_each(namespaces, self._list_services)
+        self._hosts = {key: hosts for each in listed for key, hosts in each.items()}
+        return {key: hosts for key, (_, hosts) in self._hosts.items()}
+
     async def services(self, namespaces: Iterable[str]) -> list[NacosService]:
         """Return the services of some namespaces, in all groups."""
-        listed = await for_each(namespaces, self._list_services)
         before = self._hosts
-        self._hosts = {key: hosts for each in listed for key, hosts in each.items()}
+        await self.hosts(namespaces)
         self._details = {key: it for key, it in self._details.items() if key in self._hosts}
         due = dict.fromkeys(islice(self._details, IN_TURN))
         for key, (_, hosts) in self._hosts.items():

@@ -9,7 +9,7 @@ from __future__ import annotations
 import hashlib
 
 from ssgovern.cli.doctor.bridges import REPORTS, BridgeReport, bridge_reports
-from ssgovern.errors import NotFoundError
+from ssgovern.errors import NotFoundError, PermissionDeniedError
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.registering.registrar import InstanceRef, Registrar
@@ -23,13 +23,13 @@ class MoveRegister:
     """Kept in `ssg-system`, so the client needs the right `admin`."""
 
     def __init__(self, client: ClusterClient, origin: str) -> None:
-        self._client, self._registrar, self.origin = client, Registrar(client), origin
+        self.client, self._registrar, self.origin = client, Registrar(client), origin
         self._end = f"ssg-bridges/finished-{hashlib.sha256(origin.encode()).hexdigest()[:12]}"
         """An item and not an instance, because only admins can write the items there."""
 
     async def reports(self) -> dict[str, BridgeReport]:
         """Return the reports of all moves that are not finished, by origin."""
-        return {each.origin: each for each in await bridge_reports(await self._client.registry())}
+        return {each.origin: each for each in await bridge_reports(await self.client.registry())}
 
     async def store(self, report: BridgeReport) -> None:
         """Replace this move's report."""
@@ -41,7 +41,7 @@ class MoveRegister:
 
     async def enter(self) -> None:
         """Count this process as a running bridge for as long as its session lasts."""
-        registry = await self._client.registry(_RUNNING.namespace)
+        registry = await self.client.registry(_RUNNING.namespace)
         await registry.register(
             _RUNNING.service,
             group=_RUNNING.group,
@@ -53,13 +53,13 @@ class MoveRegister:
 
     async def count_running(self) -> int:
         """Return the number of this move's bridges that have a session."""
-        registry = await self._client.registry(_RUNNING.namespace)
+        registry = await self.client.registry(_RUNNING.namespace)
         listed = await registry.get(_RUNNING.service, group=_RUNNING.group)
         return sum(each.metadata.get("origin") == self.origin for each in listed)
 
     async def is_finished(self) -> bool:
         """Whether the point of no return has passed."""
-        items = (await self._client.registry(SYSTEM_NAMESPACE)).configuration
+        items = (await self.client.registry(SYSTEM_NAMESPACE)).configuration
         try:
             await items.get(self._end)
         except NotFoundError:
@@ -68,5 +68,17 @@ class MoveRegister:
 
     async def note_finished(self) -> None:
         """Pass the point of no return. Running bridges stop within a second."""
-        items = (await self._client.registry(SYSTEM_NAMESPACE)).configuration
+        items = (await self.client.registry(SYSTEM_NAMESPACE)).configuration
         await items.publish(self._end, self.origin, type="text")
+
+
+async def find_move(client: ClusterClient, names: list[str]) -> MoveRegister:
+    """Return the move that has begun under one of a Nacos's names, or else a new one."""
+    moves = [MoveRegister(client, f"nacos/{each}") for each in sorted(names)]
+    try:
+        for each in moves:
+            if await each.is_finished() or each.origin in await each.reports():
+                return each
+    except PermissionDeniedError:
+        raise PermissionDeniedError("this command needs a token with the role admin") from None
+    return moves[0]

@@ -36,7 +36,7 @@ from ssgovern.bridges.migrate.nacos.values import (
 )
 from ssgovern.bridges.migrate.sides.http import OldAnswer
 from ssgovern.bridges.migrate.sides.shapes import object_in
-from ssgovern.bridges.migrate.sides.side import NameFilter, lost_among
+from ssgovern.bridges.migrate.sides.side import NameFilter, for_each, lost_among
 from ssgovern.model import ServiceKey
 from ssgovern.model.copies import MARKS, origin_of
 from ssgovern.protocols.nacos.document import PROTOCOL
@@ -73,6 +73,11 @@ class TheirInstances:
         self._written: dict[ServiceAddress, str] = {}
         """The digest of each copy that was written, but is not listed so yet."""
         self._removed_at_s: dict[ServiceAddress, float] = {}
+        self._readers: dict[str, NacosReader] = {}
+        self._suspects: dict[ServiceAddress, str] = {}
+        self._comparisons = 0
+        self.omitted: dict[ServiceAddress, str] = {}
+        """The copies that a server keeps omitting although another lists them, with that server."""
 
     def include(self, namespaces: Iterable[str]) -> None:
         """Also read the namespaces of Nacos that stand for some of ours."""
@@ -122,6 +127,27 @@ class TheirInstances:
         used = await namespaces_with_services(self._client, self._asked_clients, clients_max)
         self.ids |= dict.fromkeys([*(each.id for each in self.namespaces), *used])
 
+    async def compare_servers(self) -> None:
+        """Update `omitted`. After an overload, Nacos does not always repair its own servers."""
+        reached = self.members.reached.items()
+        self._readers = {name: self._readers.get(name) or NacosReader(it) for name, it in reached}
+
+        async def copies_at(server: str) -> tuple[str, set[ServiceAddress]]:
+            found = await self._readers[server].hosts(list(self.ids))
+            return server, {
+                _placed(place, host, Lifespan.CONNECTION).key
+                for place, key in our_keys(found, self.names)[0].items()
+                if not self._is_persistent.get(place)
+                for host in found[key]
+                if host.instance.healthy and origin_of(host.instance)
+            }
+
+        lists = dict(await for_each(self._readers if len(reached) > 1 else (), copies_at))
+        everything = set().union(*lists.values())
+        suspects = {key: server for server, keys in lists.items() for key in everything - keys}
+        self.omitted = dict(suspects.items() & self._suspects.items())
+        self._suspects, self._comparisons = suspects, self._comparisons + 1
+
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
         """Register a copy."""
         copy = as_placed(copy)
@@ -131,7 +157,12 @@ class TheirInstances:
         fields = state_fields(
             copy.instance, enabled=copy.instance.enabled and copy.instance.healthy
         )
-        metadata = {"metadata": json.dumps(translation.copy_metadata(copy, self._ttl_ms))}
+        ttl_ms = self._ttl_ms
+        if self.omitted.pop(copy.key, None):
+            # A server that has the instance but does not list it ignores an identical one.
+            ttl_ms += 1 + self._comparisons % 100
+        self._suspects.pop(copy.key, None)
+        metadata = {"metadata": json.dumps(translation.copy_metadata(copy, ttl_ms))}
         await self._write(NacosRoute.REGISTER, copy, fields | metadata)
         self._written[copy.key] = copy.digest
         if is_repeated and previous is not None:
