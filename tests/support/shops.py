@@ -12,6 +12,7 @@ import ssgovern
 from ssgovern import Refused, Step
 from ssgovern.capabilities.transactions.service import TransactionService
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
+from ssgovern.sim.world.machine import Machine
 from ssgovern.sim.world.runtime import SimRuntime
 from support.nodes import config_of, run_world, serving
 
@@ -24,8 +25,9 @@ class Shop:
         connect: Callable[..., ssgovern.Registry],
         db: sqlite3.Connection,
         service: TransactionService,
+        machine: Machine,
     ) -> None:
-        self.connect, self.db, self.service = connect, db, service
+        self.connect, self.db, self.service, self.machine = connect, db, service, machine
         self.registry = connect()
         db.execute("create table effects (what text)")
         self.stock, self.money = self.resource("stock"), self.resource("money")
@@ -75,7 +77,7 @@ def in_a_shop(body: Callable[[Shop], Awaitable[None]]) -> Callable[[], None]:
             connect = partial(ssgovern.connect, f"127.0.0.1:{stage.ready.port}", runtime=runtime)
             service = stage.node.server.services["transactions"]
             with closing(sqlite3.connect(":memory:")) as db:
-                shop = Shop(connect, db, service)
+                shop = Shop(connect, db, service, runtime.process.machine)
                 async with shop.registry:
                     await body(shop)
             service.dispatcher.validate()

@@ -80,6 +80,9 @@ class TransactionService:
         """The transactions of newly led shards that the dispatcher does not know yet."""
         self._changed: dict[str, pb.Transaction] = {}
         self._deadlines: Timers[str] = Timers()
+        """By the loop's clock, which never steps."""
+        self._stalls: Timers[str] = Timers()
+        """When each transaction counts as stuck, by the wall clock."""
         """When each transaction times out or counts as stuck, in wall time."""
         self._waits: dict[str, dict[_Wait, None]] = {}
         self._ready: list[_Wait] = []
@@ -114,6 +117,7 @@ class TransactionService:
         for key in part.unfinished:
             self.dispatcher.drop(key)
             self._deadlines.cancel(key)
+            self._stalls.cancel(key)
             for wait in list(self._waits.get(key, ())):
                 self._end_wait(wait)
 
@@ -316,16 +320,18 @@ class TransactionService:
                     self._end_wait(wait)
 
     def _follow(self, key: str, transaction: pb.Transaction, *, is_inherited: bool = False) -> None:
-        times = []
         if (
             self.dispatcher.follow(key, transaction, is_inherited=is_inherited)
             and not transaction.stuck
         ):
-            times.append(transaction.changed_ms + limits.STUCK_AFTER_MS)
+            self._stalls.set(key, transaction.changed_ms + limits.STUCK_AFTER_MS)
+        else:
+            self._stalls.cancel(key)
         if progress.can_time_out(transaction):
-            times.append(transaction.deadline_ms)
-        if times:
-            self._deadlines.set(key, min(times))
+            # A clock that is behind the one that began the transaction must not prolong its locks.
+            wall_ms = max(self._registry.wall_ms(), transaction.began_ms)
+            now_ms = asyncio.get_running_loop().time() * 1000.0
+            self._deadlines.set(key, now_ms + transaction.deadline_ms - wall_ms)
         else:
             self._deadlines.cancel(key)
 
@@ -340,7 +346,9 @@ class TransactionService:
                 del self._arriving[shard]
 
     def _schedule_tick(self) -> None:
-        is_busy = bool(self._polls or self._deadlines or self.dispatcher.needs_ticks)
+        is_busy = bool(
+            self._polls or self._deadlines or self._stalls or self.dispatcher.needs_ticks
+        )
         if self._tick_timer is not None:
             if not (is_busy and self._is_tick_slow):
                 return
@@ -366,19 +374,21 @@ class TransactionService:
         self.dispatcher.tick(now_ms)
         self._unfinished_bytes = sum(part.unfinished_bytes for part in self.led.values())
         wall_ms = self._registry.wall_ms()
-        for key in self._deadlines.take_due(wall_ms, limits.WORK_PER_TURN_MAX):
-            self._on_deadline(key, wall_ms)
+        for timers, at_ms in ((self._deadlines, now_ms), (self._stalls, wall_ms)):
+            for key in timers.take_due(at_ms, limits.WORK_PER_TURN_MAX):
+                timers.set(key, at_ms + _PROPOSE_AGAIN_MS)
+                self._on_timer(key, is_deadline=timers is self._deadlines)
         if now_ms >= self._forget_at_ms:
             self._forget_at_ms = now_ms + limits.FORGET_EVERY_MS
             self._forget(wall_ms, now_ms)
 
-    def _on_deadline(self, key: str, wall_ms: int) -> None:
+    def _on_timer(self, key: str, *, is_deadline: bool) -> None:
         namespace, _, transaction_id = key.partition(" ")
         shard = shard_of_id(namespace, transaction_id)
         transaction = self.led[shard].find(key)
         assert transaction is not None, "the timer ends with the transaction, or with its shard"
         entry = pb.Entry()
-        if progress.can_time_out(transaction) and transaction.deadline_ms <= wall_ms:
+        if is_deadline:
             decide = entry.decide
             decide.namespace, decide.id, decide.cause = namespace, transaction_id, pb.DEADLINE
             seconds = (transaction.deadline_ms - transaction.began_ms) / 1000
@@ -390,7 +400,6 @@ class TransactionService:
             flag.namespace, flag.id = namespace, transaction_id
             flag.changed_ms = transaction.changed_ms
             flag.stuck = short_reason(self.obstacle(key, transaction) or "no progress")
-        self._deadlines.set(key, wall_ms + _PROPOSE_AGAIN_MS)
         self.try_propose(shard, entry)
 
     def obstacle(self, key: str, transaction: pb.Transaction) -> str:

@@ -234,6 +234,20 @@ async def test_a_commit_after_the_time_out_raises(shop: Shop) -> None:
 
 
 @in_a_shop
+async def test_a_clock_that_steps_back_does_not_delay_the_time_out(shop: Shop) -> None:
+    """Regression: an abandoned transaction kept its locks until the clock had caught up."""
+
+    async def slowly() -> None:
+        async with shop.registry.transaction(timeout=1):
+            shop.machine.step_wall_clock(-3_600_000)
+            await shop.stock.join(1)
+            await asyncio.sleep(3)
+
+    with pytest.raises(Refused, match="was undone"):
+        await slowly()
+
+
+@in_a_shop
 async def test_a_cancelled_block_is_undone_before_its_deadline(shop: Shop) -> None:
     async def block() -> None:
         async with asyncio.timeout(1), shop.registry.transaction(timeout=999):
