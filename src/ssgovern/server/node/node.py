@@ -152,7 +152,7 @@ class Membership(Protocol):
         """Return why clients should use another node; empty if they may use this one."""
 
     def has_caught_up(self) -> bool:
-        """Whether all of the node's copies have been in sync since it last joined."""
+        """Whether the node has become able to take over from another since it last joined."""
 
     async def ask_controller(self, type_: int, body: bytes, deadline: float) -> bytes:
         """Send a primary's request to the controller, and return the response."""

@@ -49,7 +49,7 @@ class Backend(Protocol):
         """Return why this node is not ready for clients, or an empty string if it is ready."""
 
     def has_caught_up(self) -> bool:
-        """Whether all of the node's copies have been in sync since it last joined."""
+        """Whether the node has become able to take over from another since it last joined."""
 
     def status(self, lately_ms: int = 0) -> native_pb2.StatusResponse:
         """Return the node's status, optionally with recent history.

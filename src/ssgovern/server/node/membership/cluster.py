@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 
 from ssgovern import limits
 from ssgovern.core.controller.access import AccessState
+from ssgovern.core.controller.attempts import NEW_ADDRESS_PAUSE_MS
 from ssgovern.core.controller.nodes import NodeRegistration
 from ssgovern.core.controller.rows import NOBODY
 from ssgovern.errors import (
@@ -122,6 +123,7 @@ class ClusterMembership:
         self._voting = False
         self._voted_out = False
         self._caught_up_session: int | None = None
+        self._found_by_s = asyncio.get_running_loop().time() + 2 * NEW_ADDRESS_PAUSE_MS / 1000.0
         self.has_left = False
         """Whether the node stops because the cluster has removed it for good."""
         self._callers: dict[NodeId, str] = {}
@@ -539,7 +541,12 @@ class ClusterMembership:
         is_current = me in state.nodes and state.nodes[me].session == session
         # A shard without a primary may wait for another node, and a move is no catching up.
         held = (row for row in state.rows if row.primary != NOBODY and row.incoming != me)
-        if is_current and all(me in row.in_sync for row in held if me in row.holders):
+        is_in_sync = is_current and all(me in row.in_sync for row in held if me in row.holders)
+        # The controller gives no shard to a node whose address may be stale in clients' DNS.
+        is_found = asyncio.get_running_loop().time() >= self._found_by_s or any(
+            row.primary == me for row in state.rows
+        )
+        if is_in_sync and is_found:
             self._caught_up_session = session
         return self._caught_up_session == session
 

@@ -357,7 +357,7 @@ class HttpApp:
         why = self._backend.not_ready()
         # A header instead of a path, so that the same probe works with earlier releases.
         if not why and "ssg-in-sync" in headers and not self._backend.has_caught_up():
-            why = "its copies are not in sync yet"
+            why = "its copies are not in sync yet, or DNS may still give clients its old address"
         return _health(why)
 
     async def _metrics(self, headers: Headers) -> tuple[int, Headers, bytes]:
