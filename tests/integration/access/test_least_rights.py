@@ -62,6 +62,8 @@ def test_a_secret_for_kubernetes_holds_a_working_token(site: GuardedPorts) -> No
     assert (token in done.stderr, "SS_GOVERN_TLS" in done.stderr) == (False, False)
     with ssgovern.blocking.connect(site.node.address, token=token, timeout=60) as registry:
         assert not registry.get("a")
+    other = run_forked("access", "grant", "pod2", "-n", "dev", "--kubernetes=pod", env=site.env)
+    assert "ssgovern.namespace=dev" in other.stderr
 
 
 def test_a_saga_runs_with_the_granted_rights(site: GuardedPorts) -> None:

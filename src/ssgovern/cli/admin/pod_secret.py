@@ -10,6 +10,7 @@ from typing import NamedTuple
 
 from ssgovern.cli.options import Target
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.sdk.client.connecting.tls import Tls
 
 _NAME = re.compile(r"(?=.{1,253}\Z)[a-z0-9]+(?:(?:-+|\.)[a-z0-9]+)*")
@@ -23,6 +24,7 @@ class PodSecret(NamedTuple):
     name: str
     files: dict[str, bytes]
     variables: dict[str, str]
+    namespace: str
 
     @classmethod
     def of(cls, name: str, target: Target) -> PodSecret:
@@ -41,7 +43,7 @@ class PodSecret(NamedTuple):
             variables["SS_GOVERN_TLS_CA"] = f"{_MOUNT}/ca.crt"
         elif target.tls:
             variables["SS_GOVERN_TLS"] = "1"
-        return cls(name, files, variables)
+        return cls(name, files, variables, target.namespace)
 
     def manifest(self, token: str) -> dict[str, object]:
         """Return the Secret. It names no namespace, so that `kubectl` chooses one."""
@@ -55,7 +57,12 @@ class PodSecret(NamedTuple):
 
     def pod_lines(self) -> list[str]:
         """Return the YAML for a Deployment's pods."""
+        reminder = (
+            f'# The program must name its namespace: namespace="{self.namespace}" in Python, or'
+            f" ssgovern.namespace={self.namespace} in Spring."
+        )
         return [
+            *([] if self.namespace == DEFAULT_NAMESPACE else [reminder]),
             "# Add to the container. The pod must be able to reach these addresses:",
             "env:",
             *(f"  - {{name: {k}, value: {json.dumps(v)}}}" for k, v in self.variables.items()),
