@@ -5,14 +5,18 @@ from __future__ import annotations
 from ssgovern.gateway.compiling.model import Resource, extension
 
 
-def warning_log(condition: str, advice: str) -> Resource:
-    """Return a log that writes a line to standard error for each request that meets a condition."""
+def warning_log(condition: str, advice: str, *first: Resource) -> Resource:
+    """Return a log that writes a line to standard error for each request that meets a condition.
+
+    An expression is costly to evaluate, so the native filters in `first` rule out most requests.
+    """
     request = "%REQ(:method)% %PATH(NQ:ORIG_OR_PATH):200% (%REQ(ssg-entry)%) got %RESPONSE_CODE%"
     form = {"text_format_source": {"inline_string": f"warning: {request}: {advice}\n"}}
     test = extension("access_loggers.filters.cel.v3.ExpressionFilter", expression=condition)
+    last = {"extension_filter": {"name": "condition", "typed_config": test}}
     return {
         "name": "warning",
-        "filter": {"extension_filter": {"name": "condition", "typed_config": test}},
+        "filter": {"and_filter": {"filters": [*first, last]}} if first else last,
         "typed_config": extension("access_loggers.stream.v3.StderrAccessLog", log_format=form),
     }
 
@@ -23,6 +27,7 @@ def cut_response_log() -> Resource:
         "response.code_details == 'response_timeout' && response.code < 400",
         "`timeout` ended the response before its last byte. For downloads and streams, use "
         "`attempt-timeout` in the call rule instead, which ends with the response's head",
+        {"response_flag_filter": {"flags": ["UT"]}},
     )
 
 

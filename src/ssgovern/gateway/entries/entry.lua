@@ -85,8 +85,9 @@ local function remove_forged(headers, reserved)
 end
 
 local function clean_baggage(headers)
-  local baggage, kept = headers:get("baggage"), {}
+  local baggage = headers:get("baggage")
   if not baggage then return end
+  local kept = {}
   for member in baggage:gmatch("[^,]+") do
     if not unquoted(member):lower():find("^[^%w]*ssg%.") then kept[#kept + 1] = member end
   end
@@ -96,8 +97,10 @@ end
 -- Saves the inputs of a rollout's routes (`browsers.py`) from the entry's edits.
 local function note_browser(headers)
   local is_page = (headers:get("accept") or ""):find("text/html", 1, true)
+  local cookies = headers:get("cookie")
+  if not (is_page or cookies) then return end
   local noted = {is_page and "page" or nil}
-  for cookie in (headers:get("cookie") or ""):gmatch("ssg%-version%-[%w=.-]+") do
+  for cookie in (cookies or ""):gmatch("ssg%-version%-[%w=.-]+") do
     noted[#noted + 1] = cookie
   end
   if noted[1] then headers:replace("ssg-browser", table.concat(noted, ";") .. ";") end

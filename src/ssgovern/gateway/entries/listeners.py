@@ -84,9 +84,24 @@ _STREAMED_TO_WSGI = (
         "`max-body` on the entry, or the metadata wsgi=false if the service reads such bodies"
     ),
 )
+_SERVER_ERROR: Resource = {
+    "status_code_filter": {
+        "comparison": {"op": "GE", "value": {"default_value": 500, "runtime_key": "ssg.failed"}}
+    }
+}
 _OUT_OF_MEMORY = (
     "response.code_details.contains('overload')",
     "the gateway ended this request, because its memory is nearly full. Raise --max-memory",
+    # Envoy sets no flag when it aborts the parsing of a request in HTTP/1.
+    {"or_filter": {"filters": [{"response_flag_filter": {"flags": ["OM"]}}, _SERVER_ERROR]}},
+)
+_MAY_BE_CHUNKED: tuple[Resource, ...] = (
+    {"header_filter": {"header": {"name": "content-length", "present_match": False}}},
+    {
+        "header_filter": {
+            "header": {"name": ":method", "string_match": {"exact": "GET"}, "invert_match": True}
+        }
+    },
 )
 
 
@@ -293,8 +308,8 @@ def _client_address(trusted: Sequence[str]) -> Resource:
 def _logs(options: GatewayOptions) -> Iterator[Resource]:
     if options.access_log:
         yield _access_log(options.access_log)
-    yield warning_log(*_CHUNKED_BODY)
-    yield warning_log(*_STREAMED_TO_WSGI)
+    yield warning_log(*_CHUNKED_BODY, *_MAY_BE_CHUNKED)
+    yield warning_log(*_STREAMED_TO_WSGI, *_MAY_BE_CHUNKED)
     yield warning_log(*_OUT_OF_MEMORY)
     yield cut_response_log()
     # A proxy in front may be an nginx that sends the file.
