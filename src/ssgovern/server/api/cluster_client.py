@@ -213,6 +213,11 @@ class ClusterClient:
         session = await self.session()
         return await all_nodes.primaries_of(session, shards, _deadline(limits.HTTP_FORWARD_MS))
 
+    def known_primary(self, shard: ShardId) -> NodeId:
+        """Return a shard's primary as it was last known, or 0. This opens no connection."""
+        registry = self._registry
+        return NodeId(0) if registry is None else registry._session.map.primary_of(shard)
+
     async def live_nodes(self) -> list[NodeId]:
         """Return the ids of the live nodes in the shard map, ascending."""
         session = await self.session()

@@ -17,13 +17,14 @@ from ssgovern.errors import (
     InvalidArgumentError,
     NotOwnerError,
     SessionForeignError,
+    ShardMovedError,
     UnavailableError,
 )
-from ssgovern.model import Instance, LogPosition, ServiceKey
+from ssgovern.model import Instance, LogPosition, ServiceKey, shard_of
 from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.wire.codec import instance_to_wire, key_to_wire
+from ssgovern.wire.codec import error_to_wire, instance_to_wire, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2
 
@@ -170,6 +171,35 @@ def test_a_persistent_instance_of_a_lease_that_ended_is_unhealthy() -> None:
         assert (found.healthy, found.lease_ms) == (False, 0)
 
     play(body)
+
+
+def test_renewals_need_one_request_for_each_primary() -> None:
+    """If a primary fails under a request, the leases follow their shards to the new primaries."""
+    keys = [ORDERS._replace(service=f"s{number}") for number in range(100)]
+
+    class Cluster:
+        nodes, next_nodes, requests = 3, 3, 0
+
+        def known_primary(self, shard: int) -> int:
+            return 1 + shard % self.nodes
+
+        async def call(
+            self, _: int, request: Any, answer: Any, *, key: ServiceKey, **__: Any
+        ) -> Any:
+            self.nodes, self.requests, response = self.next_nodes, self.requests + 1, answer()
+            for each in request.renewals:
+                shards = shard_of(*key), shard_of(*key_from_wire(each.service))
+                if len(set(map(self.known_primary, shards))) == 1:
+                    response.results.add(known=True, ttl_ms=4000)
+                else:
+                    response.results.add(error=error_to_wire(ShardMovedError("moved")))
+            return response
+
+    for next_nodes, requests_max in ((3, 3), (2, 5)):
+        (cluster := Cluster()).next_nodes = next_nodes
+        outcomes = asyncio.run(Registrar(cluster).renew_all([(key, LEASE) for key in keys]))
+        assert outcomes == [4000] * len(keys)
+        assert cluster.requests <= requests_max
 
 
 def test_many_are_renewed_at_once() -> None:

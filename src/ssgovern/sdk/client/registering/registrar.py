@@ -18,10 +18,16 @@ from typing import NamedTuple, Protocol, TypeVar
 from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.errors import InvalidArgumentError, RemoteProtocolError, SsGovernError
+from ssgovern.errors import (
+    InvalidArgumentError,
+    RemoteProtocolError,
+    ShardMovedError,
+    SsGovernError,
+)
 from ssgovern.model import (
     Instance,
     LogPosition,
+    NodeId,
     Reach,
     ServiceKey,
     SessionId,
@@ -63,6 +69,9 @@ class PrimaryCaller(Protocol):
         timeout_ms: int,
     ) -> M:
         """Return the response of the primary of the key's shard, following failovers."""
+
+    def known_primary(self, shard: ShardId) -> NodeId:
+        """Return a shard's primary as it was last known, or 0."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,7 +197,18 @@ class Registrar:
     async def renew_all(
         self, leases: Sequence[tuple[ServiceKey, LeaseGrant]]
     ) -> list[int | SsGovernError]:
-        """Renew leases, batched by shard; return for each the result of `renew`, or its error."""
+        """Renew leases in batches; return for each the result of `renew`, or its error."""
+        outcomes = await self._renew_once(leases)
+        # In a failover a batch follows its first shard, and the others may go to other nodes.
+        if moved := [at for at, each in enumerate(outcomes) if isinstance(each, ShardMovedError)]:
+            again = await self._renew_once([leases[at] for at in moved])
+            for at, outcome in zip(moved, again, strict=True):
+                outcomes[at] = outcome
+        return outcomes
+
+    async def _renew_once(
+        self, leases: Sequence[tuple[ServiceKey, LeaseGrant]]
+    ) -> list[int | SsGovernError]:
         outcomes: list[int | SsGovernError] = [0] * len(leases)
 
         def record(batch: _Renewals, response: native_pb2.RenewResponse) -> None:
@@ -210,7 +230,7 @@ class Registrar:
         remote: list[_Renewals] = []
         # Do the local renewals before entering the task group. Inside the group, their errors would
         # be wrapped in an exception group.
-        for batch in _batched(leases):
+        for batch in _batched(leases, self._primaries):
             batch.request.reach.extend(self._reach)
             local = self._renew_locally(batch.key, batch.request) if self._renew_locally else None
             if local is None:
@@ -338,7 +358,7 @@ class Registrar:
 
 
 class _Renewals(NamedTuple):
-    """A request that renews leases of one shard.
+    """A request that renews leases at one primary.
 
     `indices` gives the position of each of these leases in the caller's list.
     """
@@ -348,14 +368,19 @@ class _Renewals(NamedTuple):
     indices: list[int]
 
 
-def _batched(leases: Sequence[tuple[ServiceKey, LeaseGrant]]) -> list[_Renewals]:
+def _batched(
+    leases: Sequence[tuple[ServiceKey, LeaseGrant]], primaries: PrimaryCaller
+) -> list[_Renewals]:
     batches: list[_Renewals] = []
-    filling: dict[ShardId, _Renewals] = {}
+    filling: dict[tuple[NodeId, ShardId | None], _Renewals] = {}
     for index, (key, lease) in enumerate(leases):
         shard = shard_of(*key)
-        batch = filling.get(shard)
+        primary = primaries.known_primary(shard)
+        # A shard without a primary must not hold up other shards.
+        target = primary, None if primary else shard
+        batch = filling.get(target)
         if batch is None or len(batch.indices) == limits.RENEWALS_MAX:
-            batch = filling[shard] = _Renewals(key, native_pb2.RenewRequest(), [])
+            batch = filling[target] = _Renewals(key, native_pb2.RenewRequest(), [])
             batches.append(batch)
         batch.indices.append(index)
         batch.request.renewals.add(

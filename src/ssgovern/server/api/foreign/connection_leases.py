@@ -17,7 +17,6 @@ from itertools import islice
 from typing import Protocol
 
 from ssgovern.errors import ShuttingDownError, SsGovernError
-from ssgovern.model import shard_of
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter, LeaseName
 
@@ -25,7 +24,6 @@ _logger = logging.getLogger("ssgovern.node")
 
 _WRITES_AT_ONCE = 64
 _RENEWALS_AT_ONCE = 500
-_SORTED_AT_ONCE = 5_000
 
 Write = Callable[[], Awaitable[None]]
 
@@ -88,12 +86,9 @@ class ConnectionLeases:
                     for name in holder.leases()
                     if holder in self._connected
                 )
-                while some := list(islice(held, _SORTED_AT_ONCE)):
-                    # Each shard in a batch costs a request.
-                    some.sort(key=lambda each: shard_of(*each[1].key))
-                    for first in range(0, len(some), _RENEWALS_AT_ONCE):
-                        tasks.create_task(self._renew(some[first : first + _RENEWALS_AT_ONCE]))
-                        await asyncio.sleep(0)
+                while some := list(islice(held, _RENEWALS_AT_ONCE)):
+                    tasks.create_task(self._renew(some))
+                    await asyncio.sleep(0)
 
     async def _renew(self, held: list[tuple[LeaseHolder, LeaseName]]) -> None:
         outcomes = await self._writer.renew_held([name for _, name in held])
