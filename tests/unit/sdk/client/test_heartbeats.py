@@ -112,7 +112,9 @@ def test_a_missing_acknowledgement_ends_the_quiet_time() -> None:
     beats = schedule()
     beats.on_response(0.0, QUIET)
     assert beats.next_beat(2.0, only_follows=True, last_packet_s=2.0) is Beat.NOTHING
-    assert beats.pause_s(Beat.NOTHING, 2.0) == 0.5
+    assert beats.pause_s(Beat.NOTHING, 2.0, 7.0) == 0.5
+    assert beats.pause_s(Beat.NOTHING, 0.0, 7.25) == pytest.approx(0.75)
+    assert beats.pause_s(Beat.NOTHING, 0.0, 7.999) == 1.0
     assert beats.next_beat(2.5, only_follows=True, last_packet_s=2.5) is Beat.REQUEST
     beats.on_timeout(received=False, last_packet_s=3.5)
     assert beats.is_silent

@@ -122,15 +122,19 @@ class HeartbeatSchedule:
         self._quiet_until_s = None
         return Beat.REQUEST
 
-    def pause_s(self, beat: Beat, last_packet_s: float) -> float:
+    def pause_s(self, beat: Beat, last_packet_s: float, now_s: float) -> float:
         """Return the time to the next beat.
 
-        On a quiet connection, the pause ends early when a keepalive acknowledgement is due.
+        On a quiet connection, the pause ends early when a keepalive acknowledgement is due. It
+        also ends at a multiple of the interval, so that all quiet connections share one wake-up.
         """
         if beat is Beat.REQUEST or self._quiet_until_s is None:
             return self.interval_s
         overdue_s = max(self._until_overdue_s(last_packet_s), _INTERVAL_MS_MIN / 1000.0)
-        return min(self.interval_s, overdue_s)
+        # The margin keeps a timer that fires slightly early from causing an extra wake-up.
+        margin_s = self.interval_s / 50
+        shared_s = self.interval_s + margin_s - (now_s + margin_s) % self.interval_s
+        return min(self.interval_s, shared_s, overdue_s)
 
     def _until_overdue_s(self, last_packet_s: float) -> float:
         return self.keepalive_s + _ACKNOWLEDGEMENT_S - last_packet_s

@@ -593,7 +593,7 @@ class NodeLinks:
             may_be_quiet = beats.keepalive_s > 0 and not (link.used or channel.in_flight)
             only_follows = may_be_quiet and self._owner.only_follows(link)
             beat = beats.next_beat(now_s, only_follows=only_follows, last_packet_s=last_packet_s)
-            due = now_s + beats.pause_s(beat, last_packet_s)
+            due = now_s + beats.pause_s(beat, last_packet_s, now_s)
             applied = link.feeder.applied.next_frame(now_s)
             if beat is Beat.REQUEST:
                 body = encode(native_pb2.HeartbeatRequest(only_follows=only_follows))
