@@ -170,8 +170,9 @@ class NacosSubscriptions:
             listener = partial(self._make_due, selection)
             selected = self._selected[selection] = _Selected(followed, listener, hosts)
             followed.listeners[listener] = None
-            # This makes the selection follow its threshold.
-            self._make_due(selection)
+            if has_unhealthy(copy) or copy.key.service.startswith(PROVIDERS_PREFIX):
+                # This makes the selection follow its threshold, and its Dubbo group.
+                self._make_due(selection)
         is_current = hosts == selected.pushed
         # A client may have timed out during a wait, and the Go client then never asks again.
         uses_response = session.applies_responses and is_prompt

@@ -63,10 +63,11 @@ class TicketKeys:
 
     def accepted(self, *, also_older: bool) -> Sequence[bytes]:
         """Return the keys that a valid ticket may have; with `also_older`, `NO_KEY` may be one."""
-        now_ms = self._wall_ms()
-        kept = [key for key, end in self._until_ms.items() if end == _CURRENT or now_ms < end]
-        keys = dict.fromkeys([*self._in_use(), *kept])
-        return [key for key in keys if also_older or key != NO_KEY]
+        keys = self._in_use()
+        for key, end in self._until_ms.items():
+            if key not in keys and (end == _CURRENT or self._wall_ms() < end):
+                keys.append(key)
+        return keys if also_older else [key for key in keys if key != NO_KEY]
 
     async def run(self) -> None:
         """Follow changes of the secret and the end of an upgrade, until cancelled."""
@@ -97,11 +98,10 @@ class TicketKeys:
 
     def _in_use(self) -> list[bytes]:
         # A node that learns of the upgrade's end before this one already signs with the secret.
-        return [*self._of_secrets(), *([NO_KEY] if self._is_mixed() else [])]
+        return [*self._of_secrets(), NO_KEY] if self._is_mixed() else self._of_secrets()
 
     def _of_secrets(self) -> list[bytes]:
-        derived = [_key_of(each) for each in self._secrets()]
-        return derived or [self._own]
+        return list(map(_key_of, self._secrets())) or [self._own]
 
     def _is_mixed(self) -> bool:
         is_mixed = self._has_older_nodes()
