@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -66,7 +67,10 @@ class ClusterSite:
         playing = BalancedCompany(company, {it.team: token for it in company.services}, self._port)
         self.fleet = playing.fleet
         spawn(playing.run())
-        self.until(lambda: len(self.fleet.unserved))
+        with ExitStack() as retrying:
+            # A Nacos that has just started sometimes never serves some of its first clients.
+            repeat(retrying, lambda: self.switch("nacos", cut="nacos"), 40)
+            self.until(lambda: len(self.fleet.unserved))
 
         log = stack.enter_context((root / "bridge.log").open("ab"))
         self.bridge = ForkedCommand(
@@ -190,7 +194,8 @@ def _plant_at_last_server(site: ClusterSite) -> set[tuple[str, str]]:
     with ExitStack() as planting:
         repeat(planting, plant, 0.1)
         time.sleep(3)
-        return site.differences()
+        # If the bridge reads that server, it is the other two that differ from our side.
+        return {(re.sub(r"-(old|ours)$", "", code), name) for code, name in site.differences()}
 
 
 def test_a_company_switches_with_a_cluster(site: ClusterSite, measured: list[str]) -> None:
@@ -231,7 +236,7 @@ def test_a_company_switches_with_a_cluster(site: ClusterSite, measured: list[str
         "migrate", "finish", site.url, "--dry-run", "--access-log", str(site.root / "nacos")
     )
     planted = {
-        *(("instance-only-ours", "lost"), ("instance-only-old", "extra"), ("item-cache", "cached")),
+        *(("instance-only", "lost"), ("instance-only", "extra"), ("item-cache", "cached")),
         *(("instance-weight", "weight"), ("instance-traffic", "traffic")),
     }
     missed = planted - _plant_at_last_server(site)
