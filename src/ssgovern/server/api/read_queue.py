@@ -102,7 +102,8 @@ class ReadQueue:
 
     def _spend(self, reader: QueuedReader, received: bytes) -> None:
         self._left_bytes -= len(received)
-        if not self._refills:
+        # A refill costs a further iteration, so a few small requests share one.
+        if not self._refills and self._left_bytes < self._budget_bytes * 7 // 8:
             self._refills = True
             latest = self._loop.time() + limits.CLIENT_READ_PAUSE_MS_MAX / 1000.0
             self._loop.call_soon(self._maybe_refill, latest)

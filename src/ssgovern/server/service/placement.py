@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable
 from typing import Protocol
 
+from ssgovern.core.registry.sessions import shards_of
 from ssgovern.errors import InvalidArgumentError, ShardMovedError
 from ssgovern.model import SHARDS, ShardId
 from ssgovern.wire.pb import native_pb2
@@ -93,11 +94,7 @@ def mask_to_wire(mask: int) -> bytes:
 
 def check_holds(placement: Placement, mask: int) -> None:
     """Raise ShardMovedError unless this node holds every shard of the mask."""
-    missing = [
-        shard
-        for shard in range(SHARDS)
-        if mask >> shard & 1 and not placement.holds(ShardId(shard))
-    ]
+    missing = [shard for shard in shards_of(mask & ALL_SHARDS) if not placement.holds(shard)]
     if missing:
         raise ShardMovedError(
             f"this node does not hold {len(missing)} of the shards asked for, "
