@@ -26,9 +26,11 @@ from benchmarks.peers.gateways import (
     GATEWAYS,
     KEY,
     RATE,
+    SAME_WORK,
     SPRING,
     Launch,
     envoy_by_hand,
+    envoy_with_same_work,
     nginx_with,
 )
 from benchmarks.registry.node_cases import node
@@ -62,10 +64,13 @@ class _Site:
 
     def __init__(self, bench: Bench, stack: contextlib.AsyncExitStack) -> None:
         self.ports = [free_port() for _ in range(_PER_SERVICE + 1)]
+        self.spans_port = free_port()
+        """Here nginx discards the spans of a peer."""
         self._bench, self._stack = bench, stack
 
     async def start(self) -> ssgovern.Registry:
         listen = " ".join(f"listen {HOST}:{each};" for each in self.ports)
+        listen += f" listen {HOST}:{self.spans_port} http2;"
         service = nginx_with(f"server {{ {listen} return 200 $server_port; }}")
         place = replace(self._bench.place("service"), server_cores=self._bench.load_cores)
         await self._stack.enter_async_context(running(service.argv, place, files=service.files))
@@ -191,6 +196,8 @@ async def throughput(bench: Bench) -> list[Result]:
         for text in _RULES:
             await RuleStore(registry).publish(check_text(text))
         gateways = {OURS: await site.launch_ours("/api/")}
+        launch = envoy_with_same_work(port := free_port(), site.ports[0], site.spans_port)
+        gateways[SAME_WORK] = await site.launch(SAME_WORK, launch, port, "/api/")
         for name, launch_of in GATEWAYS.items():
             try:
                 launch = launch_of(port := free_port(), site.ports[0])
@@ -204,12 +211,14 @@ async def throughput(bench: Bench) -> list[Result]:
         rates, costs = await _in_turn(bench, gateways)
     notes = [
         "32 connections; the service is nginx, on the core of wrk",
-        "only ours keeps a digest of the key, counts by route and entry, and traces",
+        "only ours keeps a digest of the key",
         f"Traefik and {SPRING} compare the key in a route; {SPRING} has no limit",
     ]
-    wanted = f"about 90 % of {ENVOY}"
+    wanted = f"90 % of {SAME_WORK}"
     return [
-        Result(what, rates | absent, wanted, rates[OURS].value >= 0.88 * rates[ENVOY].value, notes),
+        Result(
+            what, rates | absent, wanted, rates[OURS].value >= 0.9 * rates[SAME_WORK].value, notes
+        ),
         Result("gateway: processor time for one such request", costs | absent),
     ]
 

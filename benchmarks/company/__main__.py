@@ -21,17 +21,17 @@ import uvloop
 
 from benchmarks.company.events import CLIENTS, EVENTS, CompanyRun
 from benchmarks.company.fleet import Fleet
-from benchmarks.company.plan import Company
-from benchmarks.company.real_clients import RealClients
-from benchmarks.company.servers import (
-    PROGRAM_ROLES,
+from benchmarks.company.peer_servers import (
     RNACOS,
     RNACOS_VERSION,
+    nacos_cluster,
     nacos_server,
     nacos_version,
-    our_nodes,
     rnacos_server,
 )
+from benchmarks.company.plan import Company
+from benchmarks.company.real_clients import RealClients
+from benchmarks.company.servers import PROGRAM_ROLES, RELEASES, our_nodes
 from benchmarks.harness.bench import OURS
 from benchmarks.harness.contender import Place, on_cores
 from benchmarks.harness.cpu import no_full_collections
@@ -53,14 +53,16 @@ def _arguments() -> argparse.Namespace:
     add = parser.add_argument
     add("events", nargs="+", choices=EVENTS, metavar="EVENT", help="see below; they may repeat")
     add("--size", type=float, default=1.0, help="1 is 1,000 services and 5,000 clients")
-    add("--nodes", type=int, choices=(1, 3), default=1, help="three nodes also have TLS")
+    add("--nodes", type=int, choices=(1, 3), default=1, help="three of our nodes also have TLS")
     add("--processes", type=int, default=1, help="of each server; they share its core")
     add("--port", choices=CLIENTS, default="nacos", help="the protocol of the clients")
     add("--arrivals", type=float, default=125.0, help="clients that start in a second")
+    add("--logins", type=int, default=0, help="logins that run at once; by default all of them")
     add("--watch", type=float, default=65.0, help="seconds to watch for losses after a fault")
     peer = parser.add_mutually_exclusive_group().add_argument
     peer("--nacos-jar", type=Path, help="measure this nacos-server.jar of Nacos 2 instead")
     peer("--rnacos", action="store_true", help="measure r-nacos instead, which cargo builds once")
+    peer("--release", choices=RELEASES, default="", help="measure this release of ours instead")
     add("--real", type=Path, metavar=".compat", help="add the real Nacos clients installed there")
     add("--dir", type=Path, default=Path(".bench"), help="where the run leaves its data and logs")
     add("--json", type=Path, metavar="FILE", help="also write the figures here")
@@ -74,8 +76,10 @@ def _arguments() -> argparse.Namespace:
     is_peer = asked.nacos_jar or asked.rnacos
     if asked.port != "nacos" and (is_peer or {"change", "balance"} & {*asked.events}):
         parser.error("peers and the events change and balance need --port nacos")
-    if is_peer and (asked.nodes > 1 or asked.processes > 1 or asked.real):
-        parser.error("a peer runs as one standalone server, with modelled clients only")
+    if is_peer and (asked.processes > 1 or asked.real):
+        parser.error("a peer runs without --processes, and with modelled clients only")
+    if asked.rnacos and asked.nodes > 1:
+        parser.error("r-nacos runs as one server")
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     fitting = (most - _FILES_SPARED) / _FILES_PER_CLIENT / 5_000
@@ -85,7 +89,9 @@ def _arguments() -> argparse.Namespace:
 
 
 async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
-    if asked.nacos_jar:
+    if asked.nacos_jar and asked.nodes > 1:
+        servers = nacos_cluster(place, asked.nacos_jar, Company(asked.size))
+    elif asked.nacos_jar:
         servers = nacos_server(place, asked.nacos_jar)
     elif asked.rnacos:
         servers = rnacos_server(place)
@@ -93,7 +99,7 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
         flags = ["--telemetry-start=never"]
         if asked.real:
             flags.append(f"--nacos-anonymous-roles={','.join(PROGRAM_ROLES)}")
-        servers = our_nodes(place, asked.nodes, flags, asked.processes)
+        servers = our_nodes(place, asked.nodes, flags, asked.processes, asked.release)
     started: list[asyncio.Task[None]] = []
     async with servers as installation, asyncio.TaskGroup() as tasks:
 
@@ -103,7 +109,7 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
         fleet = Fleet(installation)
         run = CompanyRun(Company(asked.size), fleet, place, start, asked.watch)
         await run.set_up()
-        await run.arrive(asked.port, asked.arrivals)
+        await run.arrive(asked.port, asked.arrivals, asked.logins)
         # They join last, so that what they lose is due to the events.
         real = RealClients(fleet, asked.real.resolve()) if asked.real else None
         if real is not None:
@@ -129,7 +135,7 @@ def main() -> int:
     with on_cores(cores[-1:]), no_full_collections():
         run = uvloop.run(_play(asked, Place(directory, cores[:1], cores[-1:])))
     if asked.json is not None:
-        name, versions = OURS, []
+        name, versions = asked.release or OURS, []
         if asked.nacos_jar:
             name, versions = "Nacos", [nacos_version(asked.nacos_jar)]
         elif asked.rnacos:

@@ -16,13 +16,20 @@ from typing import NamedTuple
 
 from benchmarks.company import grpc_clients, http_clients, zookeeper_clients
 from benchmarks.company.fleet import Fleet
-from benchmarks.company.plan import COMMON_ITEM, INSTANCES_PER_SERVICE, NAMESPACES, Company
+from benchmarks.company.plan import (
+    COMMON_ITEM,
+    INSTANCES_PER_SERVICE,
+    NAMESPACES,
+    Company,
+    CompanyProgram,
+)
 from benchmarks.company.servers import ServerProcess
 from benchmarks.harness.contender import Place, dying_with_us, on_cores
 from benchmarks.harness.load import LoadError
 from benchmarks.harness.report import Figure
 
-CLIENTS = {
+ModelledClient = Callable[[Fleet, CompanyProgram], Coroutine[None, None, None]]
+CLIENTS: dict[str, ModelledClient] = {
     "nacos": grpc_clients.nacos_grpc,
     "nacos-http": http_clients.nacos_http,
     "eureka": http_clients.eureka,
@@ -34,6 +41,7 @@ _POLL_S = 0.1
 _IDLE_S = 10.0
 _BALANCE_S = 300.0
 _BUSY_LOAD = 0.9
+_STARTING_MAX = 100
 
 
 class EventResult(NamedTuple):
@@ -135,13 +143,14 @@ class CompanyRun:
                 if lost := len(change.removed) + len(unhealthy):
                     self._fleet.losses["instances removed or unhealthy"] += lost
 
-    async def set_up(self) -> None:
+    async def set_up(self, *, with_rules: bool = True) -> None:
         """Add the users, items, rules, routes and alarms."""
         installation, firsts = self._installation, self._programs[::INSTANCES_PER_SERVICE]
         async with self._measured("set-up"):
             if installation.is_ours:
                 await installation.add_users(self._company)
-                await installation.apply_rules(self._company)
+                if with_rules:
+                    await installation.apply_rules(self._company)
                 for namespace in NAMESPACES:
                     self._start(self._watch(namespace))
             # Nacos's database fails concurrent inserts while its tables are empty.
@@ -155,20 +164,42 @@ class CompanyRun:
                             grpc_clients.publish(self._fleet, own[0], items[part::4], 0)
                         )
 
-    async def arrive(self, port: str, per_s: float) -> None:
-        """Start all programs, in a random order."""
+    async def log_in(self, at_once: int = 0) -> None:
+        """Log all programs in at the Nacos port; by default, all at once."""
+        fleet, count = self._fleet, len(self._programs)
+        programs = iter(random.Random(1).sample(self._programs, count))
+
+        async def work() -> None:
+            for program in programs:
+                await http_clients.log_in(fleet, program)
+
+        async with self._measured(f"all log in, {at_once or count:,} at once"):
+            for _ in range(at_once or count):
+                self._start(work())
+            await self._until(lambda: count - len(fleet.tickets))
+
+    async def arrive(self, port: str, per_s: float, logins: int = 0) -> None:
+        """Log the programs in if they need it, and start them."""
+        before_s = self._installation.cpu_s()
+        if port.startswith("nacos") and self._installation.admin_token:
+            await self.log_in(logins)
+        await self.start_programs(CLIENTS[port], per_s)
+        used_s = self._installation.cpu_s() - before_s
+        self.figures["logins and arrival: CPU time"] = Figure(used_s, "s")
+
+    async def start_programs(self, client: ModelledClient, per_s: float | None) -> None:
+        """Start all programs in a random order. Without a rate, the servers set the pace."""
         fleet, programs = self._fleet, random.Random(1).sample(self._programs, len(self._programs))
-        if port.startswith("nacos") and self._installation.is_ours:
-            async with self._measured("all log in at once"):
-                for program in programs:
-                    self._start(http_clients.log_in(fleet, program))
-                await self._until(lambda: len(programs) - len(fleet.tickets))
-        async with self._measured(f"{len(programs):,} clients arrive, {per_s:,.0f} a second"):
+        pace = f"{per_s:,.0f} a second" if per_s else f"{_STARTING_MAX} at once"
+        async with self._measured(f"{len(programs):,} clients arrive, {pace}"):
             begun_s = time.monotonic()
             for number, program in enumerate(programs):
-                if (early_s := begun_s + number / per_s - time.monotonic()) > 0:
+                if per_s is None:
+                    while number - len(fleet.subscribed) >= _STARTING_MAX:
+                        await asyncio.sleep(0.01)
+                elif (early_s := begun_s + number / per_s - time.monotonic()) > 0:
                     await asyncio.sleep(early_s)
-                self._start(CLIENTS[port](fleet, program))
+                self._start(client(fleet, program))
             await self._until(fleet.unserved.__len__)
 
     async def idle(self) -> None:
@@ -176,10 +207,7 @@ class CompanyRun:
         await asyncio.sleep(_IDLE_S)
         async with self._measured("idle") as notes:
             await asyncio.sleep(_IDLE_S)
-            processes = (
-                each for server in self._installation.servers for each in server.processes()
-            )
-            resident_bytes = sum(each.memory_info().rss for each in processes)
+            resident_bytes = self._installation.resident_bytes()
             notes.append(f"{resident_bytes / 1e6:.0f} MB")
         self.figures["idle: memory"] = Figure(resident_bytes, "bytes")
 

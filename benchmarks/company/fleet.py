@@ -11,6 +11,7 @@ from benchmarks.company.plan import CompanyProgram
 from benchmarks.company.servers import Installation
 from benchmarks.harness.contender import HOST
 from benchmarks.harness.load import LoadError
+from ssgovern.sdk.client.connecting.shard_map import ClientMap
 from ssgovern.transport.tls import TlsError, TlsStream
 
 P = TypeVar("P", bound=asyncio.Protocol)
@@ -27,6 +28,8 @@ class Fleet:
         self.installation = installation
         self.unserved: set[Hashable] = set()
         """The clients that are not connected, or lack something that they asked for."""
+        self.subscribed: set[int] = set()
+        """The programs that have registered, and have subscribed to their callees."""
         self.pollers: list[Hashable] = []
         """The HTTP clients, which notice a restart only at their next request."""
         self.losses: Counter[str] = Counter()
@@ -38,6 +41,8 @@ class Fleet:
         self.tickets: dict[int, str] = {}
         """What each program's Nacos login returned."""
         self.items_read = 0
+        self.shard_map = ClientMap()
+        """The native clients share one map."""
         self._attempts: deque[asyncio.Future[None]] = deque()
         self._tls = None
         if installation.ca is not None:
@@ -45,6 +50,9 @@ class Fleet:
             self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
             self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
             self._tls.set_alpn_protocols(["h2", "http/1.1"])
+            # Otherwise the machine's OpenSSL settings would choose, which Java does not read.
+            # Java offers X25519 and P-256; a handshake with P-384 costs a node ten times as much.
+            self._tls.set_ecdh_curve("prime256v1")
 
     def count_failure(self, what: str, error: Exception) -> None:
         """Count one of the failed `connections` or `requests`."""

@@ -133,6 +133,7 @@ class _NamingClient(_RpcClient):
             response = await self._redo(partial(connection.subscribe, service))
             if is_first:
                 self._on_response(service, response)
+        self._fleet.subscribed.add(self._program.number)
         if not self._awaited:
             self._fleet.unserved.discard(self)
 

@@ -1,17 +1,14 @@
-"""The servers that the company uses: our nodes, or Nacos or r-nacos for comparison."""
+"""The servers that the company uses: processes in general, and our nodes."""
 
 import asyncio
 import json
 import os
-import re
-import shutil
 import signal
 import subprocess
 import sys
 import time
-import zipfile
 from collections.abc import AsyncIterator, Mapping, Sequence
-from contextlib import asynccontextmanager, closing, suppress
+from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -21,9 +18,7 @@ import ssgovern
 from benchmarks.company.plan import NAMESPACES, Company
 from benchmarks.harness import security
 from benchmarks.harness.contender import HOST, Place, StartError, dying_with_us, free_port, on_cores
-from benchmarks.harness.load import LoadError
-from benchmarks.harness.nodes import is_whole
-from benchmarks.peers.nacos import NacosConnection
+from benchmarks.harness.nodes import is_balanced, is_whole
 from benchmarks.protocols.nacos_cases import port_pair
 from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 from ssgovern.sdk.client.operating.access import AccessAdministration
@@ -32,9 +27,10 @@ from ssgovern.server.node.config.processes import PORT_STEP
 
 COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
 PROGRAM_ROLES = ("registrar", "config-reader")
-RNACOS, RNACOS_VERSION = "r-nacos", "0.8.8"
-_RNACOS_ROOT = Path(__file__).resolve().parents[2] / ".bench" / f"rnacos-{RNACOS_VERSION}"
-_WAIT_S_MAX = 600.0
+BUILT = Path(__file__).resolve().parents[2] / ".bench"
+RELEASES = {"0.7.0": "22724d8e"}
+_CANDIDATES, _MOVES_AT_ONCE = 3, 64
+WAIT_S_MAX = 600.0
 
 
 class ServerProcess:
@@ -64,7 +60,7 @@ class ServerProcess:
 
     async def until_open(self) -> None:
         """Wait until the Nacos gRPC port accepts connections. Raises StartError."""
-        async with asyncio.timeout(_WAIT_S_MAX):
+        async with asyncio.timeout(WAIT_S_MAX):
             while self._process is not None and self._process.poll() is None:
                 with suppress(ConnectionError):
                     port = self.ports["nacos"] + GRPC_PORT_OFFSET
@@ -78,7 +74,7 @@ class ServerProcess:
         if (process := self._process) is not None:
             self._ended_cpu_s, self._process = self.cpu_s(), None
             process.send_signal(how)
-            await asyncio.to_thread(process.wait, _WAIT_S_MAX)
+            await asyncio.to_thread(process.wait, WAIT_S_MAX)
 
     def processes(self) -> list[psutil.Process]:
         """Return the server's process and its descendants."""
@@ -86,6 +82,17 @@ class ServerProcess:
             return []
         parent = psutil.Process(self._process.pid)
         return [parent, *parent.children(recursive=True)]
+
+    def resident_bytes(self) -> int:
+        return sum(each.memory_info().rss for each in self.processes())
+
+    async def until_logged(self, text: str) -> None:
+        """Wait for a text in the server's output. Raises StartError."""
+        async with asyncio.timeout(WAIT_S_MAX):
+            while text not in (output := self.log.read_text(errors="replace")):
+                if not self.processes():
+                    raise StartError(f"a server exited:\n{output[-2000:]}")
+                await asyncio.sleep(0.5)
 
     def node_process(self, number: int) -> psutil.Process | None:
         """Return the process that has this number under `--processes`, if it listens."""
@@ -112,7 +119,7 @@ class Installation:
     directory: Path
     servers: list[ServerProcess]
     admin_token: str = ""
-    """Empty for a Nacos server, which runs without access control."""
+    """Empty for a server without access control."""
     ca: Path | None = None
     processes: int = 1
     """The nodes of each server."""
@@ -120,13 +127,17 @@ class Installation:
     """The password of each team's user."""
     program_token: str = ""
     """A token for programs that cannot use a password."""
+    databases: list[ServerProcess] = field(default_factory=list)
 
     @property
     def is_ours(self) -> bool:
-        return bool(self.admin_token)
+        return "listen" in self.servers[0].ports
 
     def cpu_s(self) -> float:
-        return sum(each.cpu_s() for each in self.servers)
+        return sum(each.cpu_s() for each in self.servers + self.databases)
+
+    def resident_bytes(self) -> int:
+        return sum(each.resident_bytes() for each in self.servers + self.databases)
 
     def addresses(self, port: str) -> str:
         """Return one port's address at every server, separated by commas."""
@@ -139,7 +150,7 @@ class Installation:
             namespace=namespace,
             token=self.admin_token,
             tls=str(self.ca) if self.ca else False,
-            timeout=_WAIT_S_MAX,
+            timeout=WAIT_S_MAX,
         )
 
     async def command(self, *arguments: str) -> subprocess.CompletedProcess[str]:
@@ -156,10 +167,22 @@ class Installation:
         """Wait until every server is open, and every copy of every shard is in sync."""
         for server in self.servers:
             await server.until_open()
-        if len(self.servers) * self.processes > 1:
-            async with self.connect() as registry, asyncio.timeout(_WAIT_S_MAX):
+        if self.is_ours and len(self.servers) * self.processes > 1:
+            async with self.connect() as registry, asyncio.timeout(WAIT_S_MAX):
                 while not self._is_whole(await registry.cluster_status()):
                     await asyncio.sleep(0.5)
+
+    async def grow(self, joining: Sequence[ServerProcess]) -> None:
+        """Start more nodes, and wait until they have their share of the shards."""
+        async with self.connect() as registry, asyncio.timeout(WAIT_S_MAX):
+            await registry.cluster_settings(moves_max=_MOVES_AT_ONCE)
+            for server in joining:
+                self.servers.append(server)
+                server.start()
+                await server.until_open()
+            await self.until_whole()
+            while not is_balanced(await registry.cluster_status()):
+                await asyncio.sleep(0.5)
 
     def _is_whole(self, status: ClusterStatus) -> bool:
         return len(status.nodes) == len(self.servers) * self.processes and is_whole(status)
@@ -188,7 +211,8 @@ class Installation:
 
 
 @asynccontextmanager
-async def _running(installation: Installation) -> AsyncIterator[Installation]:
+async def serving(installation: Installation) -> AsyncIterator[Installation]:
+    """Run an installation's servers."""
     try:
         for server in installation.servers:
             server.start()
@@ -200,7 +224,7 @@ async def _running(installation: Installation) -> AsyncIterator[Installation]:
 
 @asynccontextmanager
 async def our_nodes(
-    place: Place, count: int, flags: Sequence[str] = (), processes: int = 1
+    place: Place, count: int, flags: Sequence[str] = (), processes: int = 1, release: str = ""
 ) -> AsyncIterator[Installation]:
     """Run one node with access control, or a cluster that also has TLS."""
     names = ("listen", "http", "eureka", "consul", "zookeeper")
@@ -215,81 +239,33 @@ async def our_nodes(
         assert papers is not None, "`secured` provides them"
         shared = [f"--access-admin-token-hash={papers.token_hash}"]
         if count > 1:
-            candidates = (f"{n}@{HOST}:{each['listen']}" for n, each in enumerate(ports, 1))
             shared = security.node_flags(clustered=True)
-            shared.append(f"--cluster-candidates={','.join(candidates)}")
+        seeds = [f"{HOST}:{each['listen']}" for each in ports[:_CANDIDATES]]
+        candidates = ",".join(f"{number}@{each}" for number, each in enumerate(seeds, 1))
         servers = []
         for number, own in enumerate(ports, 1):
             argv = [*COMMAND, "server", "--data-dir=data", f"--node-id={number}", *shared, *flags]
             argv += [f"--node-name=node-{number}", *(f"--{e}-port={n}" for e, n in own.items())]
+            if number > _CANDIDATES:
+                argv.append(f"--cluster-join={','.join(seeds)}")
+            elif count > 1:
+                argv.append(f"--cluster-candidates={candidates}")
+            if release:
+                argv[:0] = "env", f"PYTHONPATH={installed_release(release)}"
             servers.append(ServerProcess(argv, place.member(number), own))
         ca = papers.ca if count > 1 else None
-        async with _running(
-            Installation(place.directory, servers, papers.token, ca, processes)
+        async with serving(
+            Installation(place.directory, servers[:_CANDIDATES], papers.token, ca, processes)
         ) as running:
+            if count > _CANDIDATES:
+                await running.grow(servers[_CANDIDATES:])
             yield running
 
 
-@asynccontextmanager
-async def nacos_server(place: Place, jar: Path) -> AsyncIterator[Installation]:
-    """Run `nacos-server.jar` of Nacos 2 standalone, without access control."""
-    port, own = port_pair(), place.member(1)
-    opened = ("java.lang", "java.lang.reflect", "java.util")
-    argv = ["java", "-Xms2g", "-Xmx2g", *(f"--add-opens=java.base/{e}=ALL-UNNAMED" for e in opened)]
-    argv += ["-Dnacos.standalone=true", f"-Dnacos.home={own.directory}"]
-    argv += [f"-Duser.home={own.directory}", f"-Dnacos.server.ip={HOST}"]
-    # Its embedded database opens slowly, and fails concurrent inserts while it allocates ids.
-    argv += ["-Ddb.pool.config.connectionTimeout=60000"]
-    argv += ["-Dderby.language.sequence.preallocator=1000000"]
-    argv += ["-jar", str(jar.resolve()), f"--server.port={port}", f"--server.address={HOST}"]
-    server = ServerProcess(argv, own, {"nacos": port})
-    async with _running(Installation(place.directory, [server])) as running:
-        # Nacos opens its gRPC port early, and refuses requests until it has started.
-        async with asyncio.timeout(_WAIT_S_MAX):
-            while "Nacos started successfully" not in server.log.read_text(errors="replace"):
-                await asyncio.sleep(0.5)
-        yield running
-
-
-def build_rnacos() -> Path:
-    """Return r-nacos, and build it from its crate if necessary. Raises FileNotFoundError."""
-    if not (program := _RNACOS_ROOT / "bin" / "rnacos").exists():
-        if shutil.which("cargo") is None:
-            raise FileNotFoundError("r-nacos is built with cargo, which is not installed")
-        install = ["cargo", "install", "--locked", f"rnacos@{RNACOS_VERSION}"]
-        subprocess.run([*install, "--root", _RNACOS_ROOT], check=True)
-    return program
-
-
-@asynccontextmanager
-async def rnacos_server(place: Place) -> AsyncIterator[Installation]:
-    """Run r-nacos with one worker, without its console and without access control."""
-    port = port_pair()
-    settings = {"SDK_HOST": HOST, "HTTP_PORT": port, "HTTP_CONSOLE_PORT": 0, "HTTP_WORKERS": 1}
-    variables = [f"RNACOS_{name}={value}" for name, value in settings.items()]
-    # By default it logs every request, which the other servers do not.
-    argv = ["env", "RUST_LOG=warn", "RNACOS_DATA_DIR=data", *variables, str(build_rnacos())]
-    server = ServerProcess(argv, place.member(1), {"nacos": port})
-    async with _running(Installation(place.directory, [server])) as running:
-        # Until it has elected itself, it acknowledges writes without storing them.
-        async with asyncio.timeout(_WAIT_S_MAX):
-            while not await _accepts_writes(port):
-                await asyncio.sleep(0.5)
-        yield running
-
-
-async def _accepts_writes(port: int) -> bool:
-    try:
-        with closing(await NacosConnection.open((HOST, port), b"config")) as connection:
-            await connection.publish(b"ready", b"yes")
-            await connection.read(b"ready")
-    except LoadError:
-        return False
-    return True
-
-
-def nacos_version(jar: Path) -> str:
-    """Return the name and version of the server in `nacos-server.jar`."""
-    with zipfile.ZipFile(jar) as archive:
-        [version] = re.findall(r"/nacos-core-(.+)\.jar", "\n".join(archive.namelist()))
-    return f"Nacos {version}"
+def installed_release(version: str) -> Path:
+    """Return a folder with a release's package, built from this repository's history."""
+    if not (folder := BUILT / f"release-{version}").exists():
+        source = f"git+{BUILT.parent.as_uri()}@{RELEASES[version]}"
+        install = [sys.executable, "-m", "pip", "install", "-q", "--no-deps", source]
+        subprocess.run([*install, f"--target={folder}"], check=True)
+    return folder

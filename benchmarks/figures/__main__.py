@@ -1,6 +1,6 @@
 """Measure the published figures, store them in result.json, and write the documents' tables.
 
-A run needs an idle machine with two cores for most of an hour. If a step fails, mend the cause and
+A run needs an idle machine with two cores for about two hours. If a step fails, mend the cause and
 run the command again: it keeps the finished steps of the same commit.
 
     python -m benchmarks.figures --nacos-jar nacos/target/nacos-server.jar
@@ -16,7 +16,7 @@ import sys
 import time
 from pathlib import Path
 
-from benchmarks.company.servers import build_rnacos
+from benchmarks.company.peer_servers import build_rnacos
 from benchmarks.figures.documents import PLAN, RESULT, ROOT, rendered
 from benchmarks.figures.tables import Figures, MissingFigureError, StoredRun, figures_of, with_later
 from benchmarks.harness import interpreter
@@ -24,14 +24,15 @@ from benchmarks.harness.cpu import describe_machine
 from ssgovern.version import __version__
 
 _PACKAGES = {
-    "etcd": "etcd-server",
-    "/usr/share/zookeeper/bin/zkServer.sh": "zookeeper",
-    "wrk": "wrk",
-    "/usr/sbin/nginx": "nginx-light",
-    "mvn": "maven",
-    "pg_ctlcluster": "postgresql",
+    "etcd": ("etcd-server", {"cluster-spread", "latency", "config-publishes"}),
+    "/usr/share/zookeeper/bin/zkServer.sh": ("zookeeper", {"zookeeper-port", "latency"}),
+    "wrk": ("wrk", {"gateway"}),
+    "/usr/sbin/nginx": ("nginx-light", {"gateway"}),
+    "/usr/sbin/mariadbd": ("mariadb-server-core", {"nacos-cluster"}),
+    "mvn": ("maven", {"gateway", "seata-port"}),
+    "pg_ctlcluster": ("postgresql", {"seata-port"}),
 }
-"""The Debian package of each program that a step needs."""
+"""The Debian package of each program, and the steps that need it."""
 _VICTORIALOGS = ROOT / ".compat" / "telemetry" / "victorialogs" / "victoria-logs"
 
 
@@ -66,14 +67,17 @@ def _run_step(name: str, jar: Path, folder: Path, run: StoredRun) -> None:
 
 
 def _measure(jar: Path, steps: list[str]) -> StoredRun:
-    if missing := [package for program, package in _PACKAGES.items() if not shutil.which(program)]:
+    needed = {program: it for program, (it, users) in _PACKAGES.items() if users & {*steps}}
+    commands = " ".join(command for name in steps for command in PLAN["steps"][name])
+    if missing := [package for program, package in needed.items() if not shutil.which(program)]:
         sys.exit(f"Install the peers first: apt-get install {' '.join(missing)}")
-    if not _VICTORIALOGS.exists():
+    if "--victorialogs" in commands and not _VICTORIALOGS.exists():
         sys.exit(f"Build VictoriaLogs first: {sys.executable} tests/compat/install_telemetry.py")
     if _git("status", "--porcelain", "--", "src", "benchmarks"):
         sys.exit("Commit src/ and benchmarks/ first, because the result names its commit.")
     try:
-        build_rnacos()
+        if "--rnacos" in commands:
+            build_rnacos()
     except FileNotFoundError as error:
         sys.exit(f"Install Rust first: {error}")
     machine = describe_machine(len(os.sched_getaffinity(0)))

@@ -11,6 +11,7 @@ import asyncio
 import gc
 import os
 import platform
+import time
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -76,6 +77,12 @@ def scheduled_s(pid: int) -> float:
     """Return the time that a process's living threads have run, exact to the nanosecond."""
     threads = Path(f"/proc/{pid}/task").glob("*/schedstat")
     return sum(int(each.read_text().split()[0]) for each in threads) / 1e9
+
+
+def exact_cpu_s(pid: int) -> float:
+    """Return a process's CPU time to the nanosecond, with that of threads that have ended."""
+    # This is the clock that `clock_getcpuclockid` returns, which Python does not offer.
+    return time.clock_gettime(~pid << 3 | 2)
 
 
 def keepalive_probes() -> int:

@@ -46,6 +46,10 @@ _CLIENTS_PER_SERVICE = 5
 _STARTING_AT_ONCE = 32
 _START_S_MAX = 600.0
 """With 16 nodes, the clients need about 15,000 TLS handshakes."""
+_PUSHES: dict[int, type[raw_pb2.RawSnapshot | raw_pb2.RawDelta]] = {
+    MessageType.SNAPSHOT: raw_pb2.RawSnapshot,
+    MessageType.DELTA: raw_pb2.RawDelta,
+}
 _HEARTBEATS = {
     only_follows: encode_frame(
         Kind.REQUEST,
@@ -57,7 +61,7 @@ _HEARTBEATS = {
 }
 
 
-class _IdleLink(asyncio.Protocol):
+class IdleLink(asyncio.Protocol):
     """One connection of an idle client."""
 
     def __init__(self, *, only_follows: bool) -> None:
@@ -68,11 +72,13 @@ class _IdleLink(asyncio.Protocol):
         self._sent_s = 0.0
         self.transport: asyncio.Transport
         self.error = ""
+        self.on_push: Callable[[raw_pb2.RawSnapshot | raw_pb2.RawDelta], None] = lambda _: None
+        self._applied: dict[str, raw_pb2.RawSnapshot | raw_pb2.RawDelta] = {}
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
 
-    async def greet(self, secret: bytes) -> None:
+    async def greet(self, secret: bytes, token: str) -> None:
         """Open the session, and start the heartbeats that the node asks for."""
         hello = native_pb2.HelloRequest(
             version_min=PROTOCOL_VERSION_MIN,
@@ -81,7 +87,7 @@ class _IdleLink(asyncio.Protocol):
             client_name="idle benchmark client",
             session_id=session_id_of(secret),
             session_secret=secret,
-            token=security.token(),
+            token=token,
         )
         answer = await self.request(MessageType.HELLO, hello.SerializeToString())
         self.transport.write(encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b""))
@@ -105,9 +111,9 @@ class _IdleLink(asyncio.Protocol):
         beat = self._beats.next_beat(now_s, only_follows=self._only_follows)
         if beat is Beat.REQUEST:
             self._sent_s = now_s
-            self.transport.write(_HEARTBEATS[self._only_follows])
-        elif beat is Beat.ONE_WAY:
-            self.transport.write(HEARTBEAT_PUSH)
+            self.transport.write(self._report() + _HEARTBEATS[self._only_follows])
+        elif self._applied or beat is Beat.ONE_WAY:
+            self.transport.write(self._report() or HEARTBEAT_PUSH)
 
     def data_received(self, data: bytes) -> None:
         self._reader.receive_data(data)
@@ -116,18 +122,23 @@ class _IdleLink(asyncio.Protocol):
             if kind == Kind.ERROR:
                 self._fail(native_pb2.Error.FromString(body).message)
             elif kind == Kind.PUSH:
-                if type_ == MessageType.SNAPSHOT:
-                    self._report(raw_pb2.RawSnapshot.FromString(body))
+                if type_ in _PUSHES:
+                    push = _PUSHES[type_].FromString(body)
+                    self._applied[push.service.service] = push
+                    self.on_push(push)
             elif type_ == MessageType.HEARTBEAT and self._beats is not None:
                 self._beats.on_response(self._sent_s, native_pb2.HeartbeatResponse.FromString(body))
             elif self._answer is not None and not self._answer.done():
                 self._answer.set_result(body)
 
-    def _report(self, push: raw_pb2.RawSnapshot) -> None:
+    def _report(self) -> bytes:
+        if not self._applied:
+            return b""
         report = applied_pb2.Applied()
-        report.services.add(service=push.service, epoch=push.epoch, revision=push.revision)
-        body = report.SerializeToString()
-        self.transport.write(encode_frame(Kind.PUSH, MessageType.APPLIED, 0, body))
+        for push in self._applied.values():
+            report.services.add(service=push.service, epoch=push.epoch, revision=push.revision)
+        self._applied.clear()
+        return encode_frame(Kind.PUSH, MessageType.APPLIED, 0, report.SerializeToString())
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._fail(f"connection lost: {exc}")
@@ -138,14 +149,7 @@ class _IdleLink(asyncio.Protocol):
             self._answer.set_exception(LoadError(error))
 
 
-async def _dial(address: Address, secret: bytes, *, only_follows: bool) -> _IdleLink:
-    link = _IdleLink(only_follows=only_follows)
-    await security.dial(lambda: link, *address)
-    await link.greet(secret)
-    return link
-
-
-class _Idler:
+class Idler:
     """One client: a session with a connection to each node that it needs."""
 
     def __init__(self, shard_map: ClientMap, own: ServiceKey, followed: list[ServiceKey]) -> None:
@@ -155,7 +159,7 @@ class _Idler:
         self._secret = os.urandom(16)
         self._loop = asyncio.get_running_loop()
         self._timer: asyncio.TimerHandle | None = None
-        self.links: dict[NodeId, _IdleLink] = {}
+        self.links: dict[NodeId, IdleLink] = {}
 
     async def register(self) -> None:
         """Register the instance, and follow the shard map on the same node."""
@@ -177,14 +181,18 @@ class _Idler:
             request = native_pb2.SubscribeRequest(service=key_to_wire(key))
             await link.request(MessageType.SUBSCRIBE, request.SerializeToString())
 
-    async def _link(self, node: NodeId) -> _IdleLink:
+    async def _link(self, node: NodeId) -> IdleLink:
         if node not in self.links:
             address = self._map.address_of(node)
             assert address is not None, "the map lists every node"
-            self.links[node] = await _dial(
-                (address.host, address.port), self._secret, only_follows=bool(self.links)
-            )
+            link = IdleLink(only_follows=bool(self.links))
+            await self._open(link, address.port)
+            self.links[node] = link
         return self.links[node]
+
+    async def _open(self, link: IdleLink, port: int) -> None:
+        await security.dial(lambda: link, HOST, port)
+        await link.greet(self._secret, security.token())
 
     def _beat(self) -> None:
         self._timer = self._loop.call_later(1.0, self._beat)
@@ -208,22 +216,22 @@ async def idling(seed: Address, count: int, *, home: int | None = None) -> Async
 
     If `home` is given, that node is the primary of every service, so all clients connect to it.
     """
-    shard_map = await _fetch_map(seed)
+    shard_map = await fetch_map(seed, security.token())
     keys = (ServiceKey(NAMESPACE, GROUP, f"service-{number}") for number in itertools.count())
     suitable = (key for key in keys if home in (None, shard_map.primary_of(shard_of(*key))))
     services = list(itertools.islice(suitable, count // _CLIENTS_PER_SERVICE))
     chosen = random.Random(1)
     clients = [
-        _Idler(shard_map, services[number % len(services)], chosen.sample(services, FOLLOWED))
+        Idler(shard_map, services[number % len(services)], chosen.sample(services, FOLLOWED))
         for number in range(count)
     ]
 
-    async def work(step: Callable[[_Idler], Awaitable[None]], left: Iterator[_Idler]) -> None:
+    async def work(step: Callable[[Idler], Awaitable[None]], left: Iterator[Idler]) -> None:
         for client in left:
             await step(client)
 
     try:
-        for step in (_Idler.register, _Idler.subscribe):
+        for step in (Idler.register, Idler.subscribe):
             left = iter(clients)
             async with asyncio.timeout(_START_S_MAX), TaskGroup() as workers:
                 for _ in range(_STARTING_AT_ONCE):
@@ -237,9 +245,11 @@ async def idling(seed: Address, count: int, *, home: int | None = None) -> Async
             client.close()
 
 
-async def _fetch_map(seed: Address) -> ClientMap:
-    link = await _dial(seed, os.urandom(16), only_follows=False)
+async def fetch_map(seed: Address, token: str) -> ClientMap:
+    """Return a cluster's shard map."""
+    link = await security.dial(lambda: IdleLink(only_follows=False), *seed)
     with contextlib.closing(link.transport):
+        await link.greet(os.urandom(16), token)
         update = await link.request(MessageType.SHARD_MAP, b"")
     shard_map = ClientMap()
     shard_map.apply(native_pb2.ShardMapUpdate.FromString(update), addresses.Address(*seed))

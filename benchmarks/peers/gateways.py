@@ -5,14 +5,15 @@ import shutil
 import subprocess
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from ssgovern.gateway.envoy.binary import find_envoy
+from ssgovern.sdk.rules.language.entries import FORGEABLE
 
 KEY = "ssk_0123456789abcdefghijklmnopqrstuv"
 RATE = 1_000_000
 _CACHE = Path(__file__).resolve().parents[2] / ".bench" / "gateways"
-_TYPE = "type.googleapis.com/envoy.extensions.filters."
+_EXTENSIONS = "type.googleapis.com/envoy.extensions."
 _NGINX = """daemon off; master_process off; pid nginx.pid; error_log stderr;
 events {{ worker_connections 4096; }}
 http {{
@@ -57,7 +58,7 @@ def _nginx(port: int, upstream: int) -> Launch:
 
 
 def _step(kind: str, **fields: object) -> dict[str, object]:
-    return {"name": kind, "typed_config": {"@type": _TYPE + kind, **fields}}
+    return {"name": kind, "typed_config": {"@type": f"{_EXTENSIONS}filters.{kind}", **fields}}
 
 
 KEY_FILTER = _step(
@@ -76,10 +77,47 @@ def envoy_with(bootstrap: object) -> Launch:
 
 def envoy_by_hand(port: int, upstream: int, *, is_plain: bool = False) -> Launch:
     """Return Envoy with one route; if `is_plain`, without the key and the limit."""
+    return envoy_with({"static_resources": _resources(port, upstream, is_plain=is_plain)})
 
-    def at(number: int) -> object:
-        return {"socket_address": {"address": "127.0.0.1", "port_value": number}}
 
+def envoy_with_same_work(port: int, upstream: int, spans_port: int) -> Launch:
+    """Return an Envoy that also traces, retries, counts by route and removes forged headers."""
+    resources = _resources(port, upstream, is_plain=False)
+    http = resources["listeners"][0]["filter_chains"][0]["filters"][0]["typed_config"]
+    [host], [orders] = http["route_config"]["virtual_hosts"], resources["clusters"]
+    [route] = host["routes"]
+    route["stat_prefix"] = "api"
+    route["route"]["retry_policy"] = {"retry_on": "connect-failure,reset", "num_retries": 2}
+    path = {"name": ":path", "string_match": {"prefix": "/"}}
+    host["virtual_clusters"] = [{"name": "api", "headers": [path]}]
+    orders["outlier_detection"] = {}
+    cleaning = {
+        "@type": f"{_EXTENSIONS}http.early_header_mutation.header_mutation.v3.HeaderMutation",
+        "mutations": [{"remove_on_match": {"key_matcher": {"safe_regex": {"regex": FORGEABLE}}}}],
+    }
+    http["early_header_mutation_extensions"] = [{"name": "clean", "typed_config": cleaning}]
+    tracer = {
+        "@type": "type.googleapis.com/envoy.config.trace.v3.OpenTelemetryConfig",
+        "grpc_service": {"envoy_grpc": {"cluster_name": "spans"}},
+    }
+    provider = {"name": "otlp", "typed_config": tracer}
+    http["tracing"] = {"provider": provider, "random_sampling": {"value": 1}}
+    spans = _cluster("spans", _at(spans_port))
+    resources["clusters"].append(spans | {"http2_protocol_options": {}})
+    layer = {"name": "long patterns", "static_layer": {"re2.max_program_size.error_level": 1_000}}
+    return envoy_with({"static_resources": resources, "layered_runtime": {"layers": [layer]}})
+
+
+def _at(port: int) -> object:
+    return {"socket_address": {"address": "127.0.0.1", "port_value": port}}
+
+
+def _cluster(name: str, address: object) -> dict[str, object]:
+    members = [{"lb_endpoints": [{"endpoint": {"address": address}}]}]
+    return {"name": name, "load_assignment": {"cluster_name": name, "endpoints": members}}
+
+
+def _resources(port: int, upstream: int, *, is_plain: bool) -> dict[str, Any]:
     always = {"runtime_key": "always", "default_value": {"numerator": 100}}
     route = {"match": {"prefix": "/api/"}, "route": {"cluster": "orders", "prefix_rewrite": "/"}}
     manager = _step(
@@ -101,14 +139,10 @@ def envoy_by_hand(port: int, upstream: int, *, is_plain: bool = False) -> Launch
             _step("http.router.v3.Router"),
         ][-1 if is_plain else 0 :],
     )
-    members = [{"lb_endpoints": [{"endpoint": {"address": at(upstream)}}]}]
-    resources = {
-        "listeners": [{"address": at(port), "filter_chains": [{"filters": [manager]}]}],
-        "clusters": [
-            {"name": "orders", "load_assignment": {"cluster_name": "orders", "endpoints": members}}
-        ],
+    return {
+        "listeners": [{"address": _at(port), "filter_chains": [{"filters": [manager]}]}],
+        "clusters": [_cluster("orders", _at(upstream))],
     }
-    return envoy_with({"static_resources": resources})
 
 
 def _traefik(port: int, upstream: int) -> Launch:
@@ -151,6 +185,7 @@ def _spring(port: int, upstream: int) -> Launch:
 
 
 ENVOY, SPRING = "Envoy by hand", "Spring Cloud Gateway"
+SAME_WORK = "Envoy with the same work"
 GATEWAYS: Mapping[str, Callable[[int, int], Launch]] = {
     ENVOY: envoy_by_hand,
     "nginx": _nginx,

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from contextlib import AsyncExitStack
 from typing import NamedTuple
 
-from benchmarks.company.servers import RNACOS, nacos_server, rnacos_server
+from benchmarks.company.peer_servers import RNACOS, nacos_server, rnacos_server
 from benchmarks.harness.bench import OURS, Bench, Case
 from benchmarks.harness.contender import HOST, Address, free_port, running
 from benchmarks.harness.cpu import no_full_collections, process_cpu_s

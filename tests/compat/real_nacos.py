@@ -7,13 +7,10 @@ No package registry has the server, so `NACOS_JAR` names the `nacos-server.jar` 
 from __future__ import annotations
 
 import base64
-import io
 import os
-import re
 import secrets
 import shlex
 import time
-import zipfile
 from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -27,6 +24,8 @@ from support.databases import mariadb
 from support.hosts import Hosts
 from support.ports import free_port, is_unused
 from support.waiting import wait_until
+
+from benchmarks.company.peer_servers import cluster_settings, schema_in
 
 ADMIN, ADMIN_PASSWORD = "nacos", "nacos"
 _START_S_MAX = 400
@@ -126,25 +125,10 @@ def real_nacos(
 @contextmanager
 def real_cluster(place: Path, major: int, settings: Mapping[str, str]) -> Iterator[list[RealNacos]]:
     """Run three servers with logins, on one MariaDB."""
-    ports, schema = [_free_ports() for _ in range(3)], _schema_in(_jar_of(major))
+    ports, schema = [_free_ports() for _ in range(3)], schema_in(Path(_jar_of(major)))
     with mariadb() as database, ExitStack() as stack, ThreadPoolExecutor() as pool:
         database.run(*schema)
-        shared = {
-            "nacos.standalone": "false",
-            "nacos.core.member.lookup.type": "file",
-            "nacos.member.list": ",".join(f"127.0.0.1:{each}" for each in ports),
-            # Without a list of members, Nacos would ask a public host for one.
-            "address.server.domain": "127.0.0.1",
-            "spring.sql.init.platform": "mysql",
-            "db.num": "1",
-            "db.url.0": f"jdbc:mysql://127.0.0.1:{database.port}/test?useSSL=false",
-            "db.user.0": "root",
-            "db.password.0": "any",
-            "nacos.core.auth.caching.enabled": "true",
-            "nacos.core.auth.server.identity.value": secrets.token_hex(8),
-            "nacos.core.auth.plugin.nacos.token.secret.key": secrets.token_hex(32),
-            **settings,
-        }
+        shared = {**cluster_settings(ports, database.port), **settings}
 
         def start(port: int) -> RealNacos:
             (folder := place / str(port)).joinpath(f"nacos-{major}/conf").mkdir(parents=True)
@@ -159,14 +143,6 @@ def _jar_of(major: int) -> str:
     if not (jar := os.environ.get(variable)):
         pytest.skip(f"no jar of a real Nacos server: set {variable}")
     return jar
-
-
-def _schema_in(jar: str) -> list[str]:
-    with zipfile.ZipFile(jar) as outer:
-        name = next(each for each in outer.namelist() if re.search(r"/nacos-config-\d", each))
-        with zipfile.ZipFile(io.BytesIO(outer.read(name))) as inner:
-            script = inner.read("META-INF/mysql-schema.sql").decode()
-    return re.findall(r"(?ms)^(?:CREATE|INSERT) .*?;\s*$", script)
 
 
 def _free_ports() -> int:
