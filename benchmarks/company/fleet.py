@@ -51,7 +51,7 @@ class Fleet:
             self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
             self._tls.set_alpn_protocols(["h2", "http/1.1"])
             # Otherwise the machine's OpenSSL settings would choose, which Java does not read.
-            # Java offers X25519 and P-256; a handshake with P-384 costs a node ten times as much.
+            # Java offers X25519 and P-256; a handshake with P-384 costs a node six times as much.
             self._tls.set_ecdh_curve("prime256v1")
 
     def count_failure(self, what: str, error: Exception) -> None:

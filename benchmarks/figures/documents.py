@@ -2,9 +2,10 @@
 
 import tomllib
 from pathlib import Path
-from typing import TypedDict, cast
+from typing import TypedDict, cast, get_args
 
 from benchmarks.figures import tables
+from benchmarks.figures.growth_chart import growth_chart, growth_table
 
 ROOT = Path(__file__).resolve().parents[2]
 RESULT = Path(__file__).with_name("result.json")
@@ -29,7 +30,14 @@ def rendered(run: tables.StoredRun) -> dict[Path, str]:
         "docs/en/explanation/benchmarks.md": tables.page_table(groups, run, "en"),
         "docs/zh/explanation/benchmarks.md": tables.page_table(groups, run, "zh"),
     }
-    return {
+    texts = {
         ROOT / name: tables.with_table((ROOT / name).read_text("utf-8"), table)
         for name, table in lines.items()
     }
+    growth = tables.steps_of(run)["growth"]
+    for language in get_args(tables.Language):
+        page = ROOT / "docs" / language / "explanation" / "benchmarks.md"
+        table = growth_table(growth, language)
+        texts[page] = tables.with_table(texts[page], table, "the table of growth")
+        texts[page.with_name("growth.svg")] = growth_chart(growth, language)
+    return texts

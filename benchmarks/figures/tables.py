@@ -49,7 +49,7 @@ class MissingFigureError(LookupError):
     """A run lacks a figure that a row publishes."""
 
 
-_BEGIN = "<!-- make figures writes this table -->"
+_BEGIN = "<!-- make figures writes {} -->"
 _END = "<!-- end of the table -->"
 _COLUMNS = {"en": ("What", "In comparison", "Step"), "zh": ("项目", "对比", "步骤")}
 _ORIGIN = {
@@ -91,9 +91,13 @@ def _standing(ours: float, theirs: float, unit: Unit) -> Literal["ahead", "behin
     return "ahead" if is_better else "behind"
 
 
+def steps_of(run: StoredRun) -> dict[str, dict[str, Figures]]:
+    """Return the newest figures of each step."""
+    return {k: v for each in (run, *run.get("later", ())) for k, v in each["steps"].items()}
+
+
 def _cells(row: Row, run: StoredRun, language: Language) -> str:
-    steps = {k: v for each in (run, *run.get("later", ())) for k, v in each["steps"].items()}
-    (_, ours), *peers = figures_of(row, steps.get(row["step"], {})).items()
+    (_, ours), *peers = figures_of(row, steps_of(run).get(row["step"], {})).items()
     compared = []
     for name, theirs in peers:
         ratio = f" ({ours[0] / theirs[0]:.2f} ×)" if ours[0] and theirs[0] else ""
@@ -137,7 +141,8 @@ def with_later(run: StoredRun, newest: StoredRun) -> StoredRun:
     return first
 
 
-def with_table(document: str, lines: Iterator[str]) -> str:
+def with_table(document: str, lines: Iterator[str], name: str = "this table") -> str:
     """Return a document with its marked table replaced. Raises ValueError if it has no marks."""
-    start, end = document.index(_BEGIN), document.index(_END)
-    return "\n".join([document[:start] + _BEGIN, "", *lines, "", document[end:]])
+    start = document.index(begin := _BEGIN.format(name))
+    end = document.index(_END, start)
+    return "\n".join([document[:start] + begin, "", *lines, "", document[end:]])

@@ -56,7 +56,7 @@ def _place_of(source: str) -> str:
     place = re.sub("^docs/(en/)?", "", source) if source.startswith("docs/") else f"files/{source}"
     # The generator would turn a README into its folder's index.
     place = place.replace("README.md", "about.md")
-    return place if place.endswith((".md", ".png")) else f"{place}.md"
+    return place if place.endswith((".md", ".png", ".svg")) else f"{place}.md"
 
 
 def _with_bare_pipes(code: re.Match[str]) -> str:
@@ -114,7 +114,7 @@ class Tree:
         while left := sorted(self._sources.keys() - done):
             for place in left:
                 done.add(place)
-                if place.endswith(".png"):
+                if place.endswith((".png", ".svg")):
                     images.add(place)
                 else:
                     texts[place] = f"{self._page(place)}\n{texts.get(place, '')}"

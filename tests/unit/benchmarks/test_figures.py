@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 
 import pytest
 
@@ -17,6 +18,19 @@ def test_the_documents_show_the_stored_result() -> None:
     stored = json.loads(documents.RESULT.read_text("utf-8"))
     for path, text in documents.rendered(stored).items():
         assert path.read_text("utf-8") == text, "run: python -m benchmarks.figures --stored"
+
+
+def test_the_page_shows_every_peer_that_was_measured() -> None:
+    """Regression: Traefik was ahead of our gateway in the stored result, but in no row."""
+    steps = tables.steps_of(json.loads(documents.RESULT.read_text("utf-8")))
+    rows = [row for group in documents.PLAN["group"] for row in group["row"]]
+    for name, measured in steps.items():
+        shown = {"ss-govern"}
+        for row in (each for each in rows if each["step"] == name):
+            [figures] = (it for title, it in measured.items() if re.fullmatch(row["title"], title))
+            assert tables.figures_of(row, measured) == figures, row["en"]
+            shown |= figures.keys()
+        assert shown == {peer for figures in measured.values() for peer in figures}, name
 
 
 @pytest.mark.parametrize(
