@@ -80,10 +80,9 @@ class TransactionService:
         """The transactions of newly led shards that the dispatcher does not know yet."""
         self._changed: dict[str, pb.Transaction] = {}
         self._deadlines: Timers[str] = Timers()
-        """By the loop's clock, which never steps."""
+        """When each transaction times out, by the loop's clock, which never steps."""
         self._stalls: Timers[str] = Timers()
         """When each transaction counts as stuck, by the wall clock."""
-        """When each transaction times out or counts as stuck, in wall time."""
         self._waits: dict[str, dict[_Wait, None]] = {}
         self._ready: list[_Wait] = []
         self._polls: dict[WorkerId, _Poll] = {}
