@@ -331,6 +331,9 @@ class FarNodes:
         self.audit_asked = who, after, limit
         return self.audited
 
+    def known_primary(self, shard: ShardId) -> NodeId:
+        return NodeId(0)
+
     async def primaries_of(self, shards: Iterable[ShardId]) -> dict[NodeId, list[ShardId]]:
         found: dict[NodeId, list[ShardId]] = {}
         for shard in shards:
