@@ -9,8 +9,10 @@ import signal
 import socket
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
+from multiprocessing.connection import Connection
 from pathlib import Path
 
 import psutil
@@ -24,6 +26,8 @@ from support.waiting import until
 import ssgovern
 from benchmarks.peers.nacos import NacosConnection
 from benchmarks.protocols.zookeeper_cases import ZooKeeperSession, provider_of
+from ssgovern.cli.processes import child
+from ssgovern.server.node.config.load import load_config
 
 SERVICES = [f"service-{number}" for number in range(24)]
 
@@ -167,3 +171,26 @@ def test_all_processes_share_the_ports_whose_clients_stay(
         finally:
             second.kill()
         assert f"cannot listen on 127.0.0.1:{zookeeper}" in second.said()
+
+
+def test_a_node_waits_for_a_supervisor_that_reads_slowly(machine: NodeProcess) -> None:
+    """Regression: the node crashed when its reports of progress had filled the socket."""
+    machine.start()
+    with ssgovern.blocking.connect(machine.address, timeout=60) as registry:
+        for service in SERVICES:
+            registry.register(service, host="127.0.0.1", port=8080, ephemeral=False)
+    assert machine.kill(signal.SIGTERM) == 0
+    flags = {"data_dir": str(machine.data_dir), "listen.port": str(free_port()), "http.port": "0"}
+    ours, theirs = socket.socketpair()
+    theirs.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 1)
+    program = f"import {child.__name__} as it; it.run_with_descriptor()"
+    argv = [sys.executable, "-c", program, str(theirs.fileno())]
+    with (
+        subprocess.Popen(argv, pass_fds=[theirs.fileno()]) as node,
+        Connection(ours.detach()) as supervisor,
+    ):
+        theirs.close()
+        supervisor.send((child.values_of(load_config(None, {}, flags)), ""))
+        while b"NodeReady" not in supervisor.recv_bytes():
+            time.sleep(0.005)
+    assert node.returncode == 0

@@ -6,6 +6,7 @@ node stops cleanly when the supervisor closes its socket or is killed.
 
 from __future__ import annotations
 
+import os
 import sys
 from contextlib import suppress
 from multiprocessing.connection import Connection
@@ -45,6 +46,8 @@ def main(supervisor: Connection[Any, Any]) -> int:
     from ssgovern.server.node.process import run
 
     def report(message: object) -> None:
+        # The event loop makes the socket non-blocking when it begins to watch it.
+        os.set_blocking(supervisor.fileno(), True)
         # If the supervisor is gone, this node is already stopping, so the error can be ignored.
         with suppress(ConnectionError):
             supervisor.send_bytes(pickle_for_parent(message))
