@@ -17,9 +17,8 @@ ROOT = Path(__file__).parents[2]
 @pytest.mark.parametrize("word", ["pipx install", "uv tool install", " wheels '"])
 def test_a_way_to_install(word: str, tmp_path: Path) -> None:
     """The installed command could start a node. Wheels are installed without a network."""
-    lines = [
-        e for e in (ROOT / "docs/en/operate/production.md").read_text().splitlines() if word in e
-    ]
+    page = (ROOT / "docs/en/reference/installation.md").read_text("utf-8")
+    lines = [each for each in page.splitlines() if word in each]
     steps = "\n".join(lines).replace("https://HOST/PATH", f"file://{tmp_path}/clone")
     script = f"""
         git clone -q --no-tags --single-branch {ROOT} clone
