@@ -35,6 +35,24 @@ def options_of(command: click.Command) -> set[str]:
     return {name for each in command.params for name in (*each.opts, *each.secondary_opts)}
 
 
+def names_below(group: click.Group) -> Iterator[str]:
+    """Yield the full name of each command and subcommand that the help shows."""
+    context = click.Context(group)
+    for name in group.list_commands(context):
+        command = group.get_command(context, name)
+        if command is not None and not command.hidden:
+            yield name
+            if isinstance(command, click.Group):
+                yield from (f"{name} {below}" for below in names_below(command))
+
+
+def test_the_chinese_list_has_one_line_for_each_command() -> None:
+    """No command is missing, left over or described only in English."""
+    page = (ROOT / "docs/zh/reference/command-list.md").read_text("utf-8")
+    listed = re.findall(r"^\| \[`(.+?)`\]\S+ \| .*[\u4e00-\u9fff]", page, re.MULTILINE)
+    assert sorted(listed) == sorted(names_below(LazyGroup()))
+
+
 def test_there_are_commands_to_check() -> None:
     """The search finds commands in the documentation."""
     assert len(set(shown())) > 60
