@@ -1,11 +1,12 @@
 """The files of the published figures: the plan, the stored result, and the documents."""
 
 import tomllib
+from itertools import chain
 from pathlib import Path
 from typing import TypedDict, cast, get_args
 
 from benchmarks.figures import tables
-from benchmarks.figures.growth_chart import growth_chart, growth_table
+from benchmarks.figures.growth_chart import growth_chart, growth_rows, growth_table
 
 ROOT = Path(__file__).resolve().parents[2]
 RESULT = Path(__file__).with_name("result.json")
@@ -24,9 +25,10 @@ PLAN = cast("Plan", tomllib.loads(Path(__file__).with_name("rows.toml").read_tex
 def rendered(run: tables.StoredRun) -> dict[Path, str]:
     """Return the text that each document should have. Raises MissingFigureError."""
     groups = PLAN["group"]
+    growth = tables.steps_of(run)["growth"]
     lines = {
-        "README.md": tables.readme_table(groups, run, "en"),
-        "README.zh-CN.md": tables.readme_table(groups, run, "zh"),
+        "README.md": chain(tables.readme_table(groups, run, "en"), growth_rows(growth, "en")),
+        "README.zh-CN.md": chain(tables.readme_table(groups, run, "zh"), growth_rows(growth, "zh")),
         "docs/en/explanation/benchmarks.md": tables.page_table(groups, run, "en"),
         "docs/zh/explanation/benchmarks.md": tables.page_table(groups, run, "zh"),
     }
@@ -34,7 +36,6 @@ def rendered(run: tables.StoredRun) -> dict[Path, str]:
         ROOT / name: tables.with_table((ROOT / name).read_text("utf-8"), table)
         for name, table in lines.items()
     }
-    growth = tables.steps_of(run)["growth"]
     for language in get_args(tables.Language):
         page = ROOT / "docs" / language / "explanation" / "benchmarks.md"
         table = growth_table(growth, language)

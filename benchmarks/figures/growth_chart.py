@@ -1,4 +1,4 @@
-"""Renders the figures of the step `growth` as a table and a chart. Pure."""
+"""Renders the figures of the step `growth` as a table, a chart and rows of the READMEs. Pure."""
 
 from collections.abc import Iterator, Mapping
 
@@ -23,6 +23,13 @@ _WORDS = {
     "en": ("The busiest node", "nodes", "ideal", "CPU time of the busiest node; 3 nodes = 1"),
     "zh": ("最忙的节点", "个节点", "理想值", "最忙节点的 CPU 时间；3 个节点为 1"),
 }
+_README_ROW = {
+    "en": "| {clients}: the busiest node's cost with {most} nodes instead of {fewest} |"
+    " CPU: {arrival} as clients start, {change} to push a change. Memory: {memory} |"
+    " Ideal: {ideal} |",
+    "zh": "| {clients}：从 {fewest} 个节点增加到 {most} 个后，最忙节点的开销 |"
+    " CPU：客户端启动时 {arrival}，推送一次变更 {change}。内存：{memory} | 理想值：{ideal} |",
+}
 
 
 def _series(measured: Mapping[str, Figures], kind: str, what: str) -> list[tuple[float, Unit]]:
@@ -40,6 +47,20 @@ def growth_table(measured: Mapping[str, Figures], language: Language) -> Iterato
                 first, *others = _series(measured, kind, what)
                 cells = " | ".join(f"{humane(*it)} ({it[0] / first[0]:.2f} ×)" for it in others)
                 yield f"| {clients[language]}: {name[language]} | {humane(*first)} | {cells} |"
+
+
+def growth_rows(measured: Mapping[str, Figures], language: Language) -> Iterator[str]:
+    """Yield a README's row for each kind of client, because the kinds gain differently."""
+    fewest, *_, most = _SIZES
+    for kind, clients in _KINDS.items():
+        factors = {"ideal": fewest / most}
+        for what in ("arrival", "change", "memory"):
+            (first, _), *_, (last, _) = _series(measured, kind, what)
+            factors[what] = last / first
+        cells = {name: f"{factor:.2f} ×" for name, factor in factors.items()}
+        yield _README_ROW[language].format(
+            clients=clients[language], fewest=fewest, most=most, **cells
+        )
 
 
 def growth_chart(measured: Mapping[str, Figures], language: Language) -> str:
