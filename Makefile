@@ -115,7 +115,7 @@ docs: venv-dev ## Check the links in the documents
 	@echo "==> docs: links"
 	@$(BIN)/python scripts/check_docs.py
 
-references: venv-dev ## Generate the references of commands, settings, limits and HTTP from the code
+references: venv-dev ## Generate the references of commands, settings, limits and HTTP, and the diagrams
 	@echo "==> references: docs/en/reference/"
 	@PYTHONPATH=scripts $(BIN)/python -m manual.references
 

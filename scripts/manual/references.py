@@ -1,4 +1,4 @@
-"""Writes the generated references into docs/en/reference/: `make references`.
+"""Writes the generated references into docs/en/reference/, and the diagrams: `make references`.
 
 A page at the top keeps its introduction, which ends at the mark. The folder of the same name holds
 only generated pages. The Python API is not among them, because only the site can render it.
@@ -11,7 +11,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
-from manual import commands, http_api, limits, settings
+from manual import commands, diagrams, http_api, limits, settings
 from manual.pages import ROOT
 
 MARK = "<!-- `make references` writes the rest of this page from the code. Do not edit it. -->"
@@ -59,7 +59,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(prog="python -m manual.references", description=__doc__)
     parser.add_argument("--check", action="store_true", help="only fail if a page is outdated")
     asked = parser.parse_args()
-    outdated = changes(MANUAL, pages())
+    outdated = changes(MANUAL, pages()) | diagrams.outdated()
     if not asked.check:
         apply(outdated)
     elif outdated:

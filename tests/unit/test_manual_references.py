@@ -4,12 +4,16 @@ from __future__ import annotations
 
 import importlib
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
 from types import ModuleType
+from typing import get_args
 
 import pytest
+
+from ssgovern.capabilities.rollouts.model import State
 
 SCRIPTS = Path(__file__).parents[2] / "scripts"
 ON_ANOTHER_MACHINE = """
@@ -45,6 +49,12 @@ def test_the_references_are_current(tmp_path: Path) -> None:
         check=False,
     )
     assert check.returncode == 0, check.stderr
+
+
+def test_the_diagram_of_a_rollout_has_exactly_its_states() -> None:
+    """A state cannot be added, renamed or removed without a change of the picture."""
+    picture = (SCRIPTS.parent / "docs/en/diagrams/rollout.svg").read_text("utf-8")
+    assert set(re.findall(r'"bold">([a-z-]+)<', picture)) == set(get_args(State))
 
 
 def test_pages_are_rewritten_added_and_deleted(references: ModuleType, tmp_path: Path) -> None:
