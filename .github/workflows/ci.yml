@@ -105,6 +105,11 @@ jobs:
         with:
           node-version: 20
       - uses: mamba-org/setup-micromamba@v2
+      - name: Fetch the real Nacos servers, or warn that their tests are skipped
+        run: .ci/fetch-nacos
+        env:
+          NACOS_JAR_URL: ${{ secrets.NACOS_JAR_URL }}
+          NACOS3_JAR_URL: ${{ secrets.NACOS3_JAR_URL }}
       - run: .ci/run compat
       - if: failure()
         uses: actions/upload-artifact@v4
