@@ -88,6 +88,7 @@ _COMMANDS = {
         "mvn",
         f"cp -r '{SENDERS}/unanswered/.' . && mvn -q -B compile dependency:copy-dependencies",
     ),
+    "redis": ("python3", f"'{sys.executable}' -m pip install -q --target . redis==6.4.0"),
     "apache": _copying(_APACHE),
     "micrometer": _copying(_MICROMETER),
     "tomcat": _copying(_TOMCAT),

@@ -23,6 +23,7 @@ from pathlib import Path
 
 import dns.exception
 import dns.resolver
+from eight_faults import WAIT_S_MAX
 from pages import INSTALLED, ROOT
 from programs import Program
 from stock_applications import ALL, Application
@@ -42,7 +43,6 @@ OPERATOR = 4
 """The machine of the test, the gateway and the services `catalog` and `ledger`."""
 MACHINES = OPERATOR + 2 * len(ALL)
 LOGS = INSTALLED / "logs/stock"
-WAIT_S_MAX = 240
 _PORTS = {
     "http": 7421,
     "nacos": 8848,
@@ -380,15 +380,6 @@ class StockSite:
             self.registry.configuration.publish(name, content, group=group)
             if watch := self.watches.get(application.name):
                 watch.expect("title", wanted["title"])
-
-    def write_until(self, is_noticed: Callable[[], bool]) -> None:
-        """Publish long items until a fault has been noticed that small writes do not meet."""
-
-        def write() -> bool:
-            self.registry.configuration.publish("ballast", os.urandom(100_000).hex())
-            return is_noticed()
-
-        wait_until(write, seconds=WAIT_S_MAX)
 
     def until_whole(self) -> None:
         status = self.registry.cluster_status

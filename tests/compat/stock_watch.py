@@ -19,9 +19,11 @@ CALLS = ("call", "dubbo")
 _OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
-def fetch(url: str, method: str = "GET", timeout_s: float = 90) -> tuple[int, str]:
+def fetch(
+    url: str, method: str = "GET", timeout_s: float = 90, headers: dict[str, str] | None = None
+) -> tuple[int, str]:
     """Return the status and the body of a response. The status is 0 if there is no response."""
-    request = urllib.request.Request(url, method=method)
+    request = urllib.request.Request(url, headers=headers or {}, method=method)
     try:
         try:
             response = _OPENER.open(request, timeout=timeout_s)

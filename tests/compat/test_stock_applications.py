@@ -9,28 +9,33 @@ from __future__ import annotations
 
 import base64
 import json
-import os
 import re
 import shutil
-import signal
-import subprocess
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 import pytest
+from eight_faults import (
+    FAULT_S,
+    OF_ONE_NODE,
+    OUTAGES,
+    WAIT_S_MAX,
+    Fault,
+    all_restart,
+    cut_off,
+    enter_network,
+    large_packets,
+)
 from fault_table import report
 from install_stock import BUILT
-from programs import ISOLATED
 from stock_applications import chosen
-from stock_site import LOGS, MACHINES, OPERATOR, WAIT_S_MAX, Process, StockSite
+from stock_site import LOGS, MACHINES, OPERATOR, Process, StockSite
 from stock_watch import CALLS, Watch
-from support.hosts import Hosts
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(2400)
 
-FAULT_S = 20
 _CALLS_IN_A_ROW = 20
 """After this many calls to one of two instances, the caller has left the other one."""
 _OUTAGES = "lost_majority all_restart restore"
@@ -60,14 +65,7 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StockSite]:
     if not (is_built and shutil.which("haproxy") and shutil.which("nft")):
         pytest.skip("needs Java, Go, haproxy and nft")
     with ExitStack() as stack:
-        if ISOLATED and not os.access("/run", os.W_OK):
-            # `ip netns` writes there; the mount is private to `make compat`.
-            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
-        hosts = Hosts(MACHINES)
-        stack.callback(hosts.remove)
-        if reason := hosts.build():
-            pytest.skip(f"may not make a network: {reason}")
-        stack.enter_context(hosts.on(OPERATOR))
+        hosts = enter_network(stack, MACHINES, OPERATOR)
         yield StockSite(hosts, tmp_path_factory.mktemp("stock"), chosen(), stack)
 
 
@@ -112,57 +110,6 @@ def test_the_least_rights_are_enough(site: StockSite) -> None:
     assert not refusals, "\n".join(refusals)
 
 
-def killed(site: StockSite, repairs: ExitStack) -> None:
-    site.cluster.nodes[1].kill()
-    repairs.callback(site.cluster.nodes[1].start)
-
-
-def paused(site: StockSite, repairs: ExitStack) -> None:
-    site.cluster.nodes[1].send(signal.SIGSTOP)
-    repairs.callback(site.cluster.nodes[1].send, signal.SIGCONT)
-
-
-def cut_off(site: StockSite, repairs: ExitStack) -> None:
-    site.hosts.cut([1], [2, 3])
-    repairs.callback(site.hosts.heal)
-
-
-def full_disk(site: StockSite, repairs: ExitStack) -> None:
-    site.disk.fill()
-    repairs.callback(site.disk.empty)
-    # The log has reserved some space, which must be used up first.
-    site.write_until(lambda: "has a full disk" in site.cluster.nodes[1].said())
-
-
-def large_packets(site: StockSite, repairs: ExitStack) -> None:
-    peers = f"{site.hosts.address(2)}-{site.hosts.address(3)} meta length > 1400"
-    site.hosts.drop(1, inbound=f"ip saddr {peers}", outbound=f"ip daddr {peers}")
-    repairs.callback(site.hosts.heal)
-    site.write_until(lambda: "check its firewall" in site.cluster.nodes[1].said())
-
-
-def lost_majority(site: StockSite, repairs: ExitStack) -> None:
-    for number in (2, 3):
-        site.cluster.nodes[number].kill()
-        repairs.callback(site.cluster.nodes[number].start)
-
-
-def all_restart(site: StockSite, repairs: ExitStack) -> None:
-    site.cluster.kill()
-    repairs.callback(site.cluster.start)
-
-
-def restore(site: StockSite, repairs: ExitStack) -> None:
-    site.run("backup all.ssgb")
-    all_restart(site, repairs)
-    for node in site.cluster.nodes.values():
-        shutil.rmtree(node.data_dir)
-    site.run(f"restore all.ssgb --data-dir {site.cluster.nodes[1].data_dir}")
-
-
-Fault = Callable[[StockSite, ExitStack], None]
-
-
 def test_a_change_arrives(site: StockSite, measured: list[str]) -> None:
     """Without a fault, a change reaches every client, and fails no call and no health check."""
     with column(site, "change", measured):
@@ -170,7 +117,7 @@ def test_a_change_arrives(site: StockSite, measured: list[str]) -> None:
         site.until_well()
 
 
-@pytest.mark.parametrize("fault", [killed, paused, cut_off, full_disk, large_packets])
+@pytest.mark.parametrize("fault", OF_ONE_NODE)
 def test_clients_leave_a_faulty_node(site: StockSite, fault: Fault, measured: list[str]) -> None:
     """The only change during the fault reaches every client before the node is repaired."""
     site.gather_clients()
@@ -188,7 +135,7 @@ def test_clients_leave_a_faulty_node(site: StockSite, fault: Fault, measured: li
         site.assert_guards_act()
 
 
-@pytest.mark.parametrize("fault", [lost_majority, all_restart, restore])
+@pytest.mark.parametrize("fault", OUTAGES)
 def test_clients_outlast_an_outage(site: StockSite, fault: Fault, measured: list[str]) -> None:
     """The only change, made as soon as the cluster accepts it, reaches every client."""
     site.gather_clients()

@@ -1,0 +1,112 @@
+"""A secret that is promoted from test and approved, and a release of two items.
+
+The starter, the SDK and Nacos's Java client read them, and two nginx get them as files.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from functools import partial
+
+from install_stock import BUILT
+
+from company.applications import JAVA, PORTS
+from company.site import HOST, NODES, Part, expect, get
+
+_ITEM = "shop.properties"
+_ALIBABA, _RENDERED, _SIGNALLED = 8006, 8008, 8009
+_READERS = (PORTS["spring"], PORTS["fastapi"], PORTS["flask"], _ALIBABA, _RENDERED, _SIGNALLED)
+_TEMPLATE = """
+upstream callees { {% for each in service("fastapi") %} server {{ each.address }}; {% endfor %} }
+server {
+  listen PORT;
+  location /title { return 200 {{ config("shop.properties").title }}; }
+  location / { proxy_pass http://callees; }
+}
+""".replace("PORT", str(_RENDERED))
+
+
+def _prices() -> int:
+    """Return the number of the release. The rendered nginx passes the request to `fastapi`."""
+    status, body = get(_RENDERED, "prices")
+    assert status == 200, body
+    prices = json.loads(body)
+    assert prices["net"] == prices["gross"], f"half of a release is visible: {prices}"
+    return int(prices["net"])
+
+
+class Configuration(Part):
+    """No reader ever shows an unapproved title, or goes back to an older one."""
+
+    def start(self) -> None:
+        site = self.site
+        self._approved = self._delivered = 0
+        self._start_alibaba()
+        self._start_files()
+        reads = f"default/{_ITEM} config-read,config-read-secret"
+        self._author = site.token_with("author", f"test {reads}", f"default {reads},config-publish")
+        self._approver = site.token_with("approver", f"default {reads},config-approve")
+        site.keep_checking(self._check_titles)
+        site.keep_checking(_prices, 0.2)
+
+    def _start_alibaba(self) -> None:
+        """Spring Cloud Alibaba, with the manual's options for TLS."""
+        site, tls = self.site, "-Dnacos.remote.client.rpc.tls"
+        options = (
+            *(f"{tls}.enable=true", f"{tls}.trustAll=false", f"-Duser.home={site.home('alibaba')}"),
+            f"{tls}.trustCollectionChainPath=file:{site.ca}",
+            *("-cp", f"{BUILT}/plain/classes:{BUILT}/plain/lib/*", "com.shop.Shop"),
+            *(f"--server.port={_ALIBABA}", "--spring.application.name=alibaba"),
+            f"--spring.cloud.nacos.server-addr={','.join(f'{each}:8848' for each in NODES)}",
+            *(f"--spring.config.import=nacos:{_ITEM}", "--seata.enabled=false"),
+            "--dubbo.enabled=false",
+        )
+        token = site.grant("alibaba", f"--uses config,secrets --reads {_ITEM}")
+        variables = {"spas_accessKey": token, "spas_secretKey": "unused", "HOST": HOST}
+        site.start("alibaba", f"{JAVA} {shlex.join(options)}", **variables)
+
+    def _start_files(self) -> None:
+        site = self.site
+        needs = f"--calls fastapi --uses config,secrets --reads {_ITEM},title.conf"
+        token, nginx = site.grant("nginx", needs), site.nginx("rendered", "include *.part;")
+        (site.home("rendered") / "shop.j2").write_text(_TEMPLATE)
+        render = f"config render shop.j2 --out shop.part --check '{nginx} -t'"
+        render += f" --reload '{nginx} -s reload'"
+        site.start("rendered", f"{nginx} & ss-govern {render}", token)
+        self._publish_file()
+        nginx = site.nginx("signalled", f"server {{ listen {_SIGNALLED}; include title.conf; }}")
+        run = f"run nginx --port {_SIGNALLED} --config title.conf:title.conf --config-signal HUP"
+        site.start("signalled", f"ss-govern {run} -- {nginx}", token)
+
+    def _publish_file(self) -> None:
+        content = f"return 200 title-{self._approved};"
+        self.site.registry.configuration.publish("title.conf", content)
+
+    def _check_titles(self) -> None:
+        for port in _READERS:
+            oldest, answer = self._delivered, get(port, "title")
+            allowed = [(200, f"title-{each}") for each in range(oldest, self._approved + 1)]
+            assert answer in allowed, (port, answer, allowed)
+        answer = get(_ALIBABA, "call")
+        assert answer == (200, HOST), answer
+
+    def prepare(self) -> None:
+        """Java's clients can get this change only after they have moved to node 1."""
+        self.change()
+
+    def change(self) -> None:
+        site, number = self.site, self._approved + 1
+        items = site.registry.configuration
+        items.release(f"r{number}", {f"{e}.yaml": f"{e}: {number}" for e in ("net", "gross")})
+        site.run(f"config publish - --as {_ITEM} -n test --secret", f"title=title-{number}")
+        promote = f"config promote-keys {_ITEM} title -n test --to-namespace default --json"
+        proposal = json.loads(site.run(promote, token=self._author))["proposal"]
+        self._check_titles()
+        self._approved = number
+        site.run(f"config approve {_ITEM} {proposal}", token=self._approver)
+        self._publish_file()
+        for port in _READERS:
+            expect(partial(get, port, "title"), (200, f"title-{number}"))
+        expect(_prices, number)
+        self._delivered = number
