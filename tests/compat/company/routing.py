@@ -19,24 +19,28 @@ _CALLS = 30
 _THROUGH_GATEWAY = ("to/orders/1", "flask/queued/orders/1", *(f"{e}/to/orders/1" for e in PORTS))
 _WAYS = (*((GATEWAY, path) for path in _THROUGH_GATEWAY), (PORTS["fastapi"], "grpc"), (_GO, ""))
 _LANE = "{kind: lane, name: gray, enter: [{at: gateway, match: {headers: {x-tenant: t%d}}}]}"
-_ISTIO = """\
----
+_CANARY = """
+kind: route
+service: orders
+rules: [{split: [{to: {version: v1}, weight: 50}, {to: {version: %s}, weight: 50}]}]
+"""
+_ISTIO = """
 apiVersion: networking.istio.io/v1
 kind: DestinationRule
-metadata: {name: SERVICE}
+metadata: {name: stock}
 spec:
-  host: SERVICE
-  subsets: [{name: old, labels: {version: v1}}, {name: new, labels: {version: CANARY}}]
+  host: stock
+  subsets: [{name: old, labels: {version: v1}}, {name: new, labels: {version: %s}}]
 ---
 apiVersion: networking.istio.io/v1
 kind: VirtualService
-metadata: {name: SERVICE}
+metadata: {name: stock}
 spec:
-  hosts: [SERVICE]
+  hosts: [stock]
   http:
   - route:
-    - {destination: {host: SERVICE, subset: old}, weight: 50}
-    - {destination: {host: SERVICE, subset: new}, weight: 50}
+    - {destination: {host: stock, subset: old}, weight: 50}
+    - {destination: {host: stock, subset: new}, weight: 50}
 """
 
 
@@ -76,11 +80,9 @@ class Routing(Part):
     def change(self) -> None:
         self._changes += 1
         self._canary = "v3" if self._canary == "v2" else "v2"
-        istio = "".join(_ISTIO.replace("SERVICE", each) for each in ("orders", "stock"))
-        (self.site.root / "istio.yaml").write_text(istio.replace("CANARY", self._canary))
-        self.site.apply(
-            self.site.run("rules import --from istio istio.yaml"), _LANE % self._changes
-        )
+        (self.site.root / "istio.yaml").write_text(_ISTIO % self._canary)
+        imported = self.site.run("rules import --from istio istio.yaml")
+        self.site.apply(imported, _CANARY % self._canary, _LANE % self._changes)
         for way in _WAYS:
             eventually(partial(self._check_canary, *way))
         eventually(self._check_lane)
