@@ -77,7 +77,7 @@ def company(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Company]:
 def killed_collector(site: CompanySite, _repairs: ExitStack) -> None:
     """The node starts another collector by itself."""
     children = psutil.Process(site.cluster.nodes[1].pid).children()
-    [collector] = [each for each in children if "telemetry" in " ".join(each.cmdline())]
+    [collector] = [each for each in children if "collector" in " ".join(each.cmdline())]
     collector.kill()
 
 
