@@ -11,6 +11,7 @@ from pages import INSTALLED
 
 ROOT, BUILT = Path(__file__).parents[2], INSTALLED / "spring"
 JAVA_8 = INSTALLED / "java8/bin/java"
+LAST_RELEASE = BUILT / "0.7.0"
 RELEASES = {
     "boot2": "boot=2.7.18 cloud=2021.0.9 gateway=spring-cloud-starter-gateway without=Rest"
     " alibaba=2021.0.6.1 sentinel=1.8.6 nacos=2.2.0 admin=2.7.16",
@@ -32,6 +33,16 @@ def _copy(source: Path, name: str) -> Path:
     return shutil.copytree(source, BUILT / name, ignore=shutil.ignore_patterns("target"))
 
 
+def build_last_release() -> None:
+    """Build the example of 0.7.0 with its own starter, for the test of an upgrade."""
+    shutil.rmtree(LAST_RELEASE, ignore_errors=True)
+    LAST_RELEASE.mkdir(parents=True)
+    archive = ROOT / "tests/formats/8/source.tar.xz"
+    subprocess.run(["tar", "-xf", archive, "java", "examples"], cwd=LAST_RELEASE, check=True)
+    _maven(LAST_RELEASE / "java", "-Dmaven.test.skip", "install")
+    _maven(LAST_RELEASE / "examples/spring", "package")
+
+
 def main() -> None:
     if not (shutil.which("mvn") and shutil.which("javac")):
         print("==> compat: leaving out the Spring starter: mvn or javac not found")
@@ -42,6 +53,7 @@ def main() -> None:
     _maven(ROOT / "java", "test-compile")
     _maven(ROOT / "java", *STARTER_ON_BOOT_2, "-Dtest=InputTest", "surefire:test")
     _maven(_copy(ROOT / "examples/spring", "example"), "package")
+    build_last_release()
     starter = re.findall("<version>(.+)</version>", (ROOT / "java/pom.xml").read_text())[0]
     for name, properties in RELEASES.items():
         versions = [f"-D{each}" for each in (*properties.split(), f"starter={starter}")]

@@ -1,31 +1,39 @@
-"""The steps of the upgrade guide, on a serving cluster of 0.4.1.dev0, 0.5.0 and 0.6.0."""
+"""The steps of the upgrade guide, on a serving cluster of 0.4.1.dev0, 0.6.0 and 0.7.0."""
 
 from __future__ import annotations
 
 import asyncio
 import json
 import os
+import secrets
+import shlex
 import signal
 import subprocess
 import sys
 import tempfile
 from collections.abc import Container, Iterator
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
+from install_spring import LAST_RELEASE
 from pages import ROOT
+from spring_programs import START_S, needs_spring
 from support.archives import extract
 from support.callees import HttpCallee
+from support.certificates import HERE, Papers, ca, now
 from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
 from support.nacos_clients import nacos_port
 from support.ports import free_port
-from support.proxies import Traffic
+from support.proxies import Traffic, get
+from support.roles import documented_grants
 from support.waiting import wait_until
 
 import ssgovern
+from ssgovern.server.node.tls.certificates import issue
 
 RULES = """
 {kind: entry, service: gateway, rules: [{match: {path: /*}, forward: orders}]}
@@ -41,6 +49,25 @@ with ssgovern.blocking.connect(timeout=100) as registry:
     stock.undo(lambda step: None)
     print("ready", flush=True)
     sys.stdin.read()
+"""
+STOCK = """
+import os, sys, ssgovern, uvicorn
+from starlette.responses import PlainTextResponse
+port, ca = int(sys.argv[1]), os.environ["SS_GOVERN_TLS_CA"]
+http = ssgovern.httpx.client()
+
+async def answer(scope, receive, send):
+    if scope["type"] == "http":
+        if scope["path"] == "/cart":
+            text = (await http.get("http://cart/")).raise_for_status().text
+        else:
+            text = level.value
+        await PlainTextResponse(text)(scope, receive, send)
+
+with ssgovern.blocking.connect(tls=ca) as registry:
+    level = registry.config("stock.txt", str)
+    app = ssgovern.asgi.govern(answer, service="stock", host="127.0.0.1", port=port, tls=ca)
+    uvicorn.run(app, port=port, log_level="warning")
 """
 COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
 
@@ -60,7 +87,7 @@ class System:
             *("--telemetry-start", "always", "--telemetry-free-bytes", "0"),
             *("--telemetry-http-port", str(free_port()), "--telemetry-grpc-port", "0"),
         )
-        self._env = {
+        self.env = {
             **os.environ,
             "SS_GOVERN_SERVER": ",".join(self.cluster.addresses),
             "SS_GOVERN_TIMEOUT": "100",
@@ -69,7 +96,6 @@ class System:
             "SS_GOVERN_STATE_DIR": stack.enter_context(tempfile.TemporaryDirectory()),
         }
         stack.callback(self.cluster.kill)
-        self.cluster.start()
 
     def _installation(self, machine: str) -> Path:
         link = self.root / f"{machine}.src"
@@ -78,7 +104,7 @@ class System:
         return link
 
     def _env_of(self, machine: str) -> dict[str, str]:
-        return self._env | {"PYTHONPATH": str(self._installation(machine))}
+        return self.env | {"PYTHONPATH": str(self._installation(machine))}
 
     def install(self, machine: str) -> None:
         """Replace a machine's code under its running processes, as pip does."""
@@ -86,11 +112,12 @@ class System:
         link.unlink()
         link.symlink_to(ROOT / "src")
 
-    def start(self, machine: str, *command: str) -> subprocess.Popen[bytes]:
+    def start(self, machine: str, *command: str, **env: str) -> subprocess.Popen[bytes]:
         """Start a process, whose output goes to `MACHINE.log`."""
+        env = self._env_of(machine) | env
         with (self.root / f"{machine}.log").open("wb") as log:
             process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=log, stderr=log, env=self._env_of(machine)
+                command, stdin=subprocess.PIPE, stdout=log, stderr=log, env=env
             )
         self._stack.enter_context(process)
         self._stack.callback(process.terminate)
@@ -98,12 +125,12 @@ class System:
 
     def until_said(self, machine: str, text: str, times: int = 1) -> None:
         said = (self.root / f"{machine}.log").read_text
-        wait_until(lambda: said().count(text) >= times, said, seconds=120)
+        wait_until(lambda: said().count(text) >= times, said, START_S)
 
     def run(self, words: str, typed: str = "", codes: Container[int] = (0,)) -> str:
         """Run a command on the operator's machine, and return its output."""
         done = subprocess.run(
-            [*COMMAND, *words.split()],
+            [*COMMAND, *shlex.split(words)],
             input=typed,
             capture_output=True,
             text=True,
@@ -113,6 +140,10 @@ class System:
         )
         assert done.returncode in codes, done.stdout + done.stderr
         return done.stdout
+
+    def versions(self) -> set[str]:
+        status = json.loads(self.run("cluster status --json", codes=(0, 1)))
+        return {each["version"] for each in status["nodes"]}
 
     def calls_counted(self) -> int:
         """Return the calls from the gateway that the collector has stored; 0 while it starts."""
@@ -140,7 +171,7 @@ class System:
         return sorted(each["port"] for each in listed)
 
 
-@pytest.fixture(params=["7", "7-0.5.0", "7-0.6.0"])
+@pytest.fixture(params=["7", "7-0.6.0"])
 def system(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[System]:
     with ExitStack() as stack:
         yield System(tmp_path, stack, request.param)
@@ -178,6 +209,7 @@ async def _formed(system: System) -> None:
 @pytest.mark.timeout(900)
 def test_a_serving_system_upgrades_without_a_loss(system: System) -> None:
     """No request at the gateway fails, and writes, rules, counts and an old program survive."""
+    system.cluster.start()
     asyncio.run(_formed(system))
     port = free_port()
     with ExitStack() as stack:
@@ -207,3 +239,157 @@ def test_a_serving_system_upgrades_without_a_loss(system: System) -> None:
     wait_until(lambda: system.calls_counted() > counted)
     system.run("backup before.ssgb --verify")
     system.run("doctor")
+
+
+class Shop:
+    """A secured system of 0.7.0. A request passes Envoy, Python, Spring and Python again."""
+
+    def __init__(self, system: System) -> None:
+        self.system, self.port = system, free_port()
+        made = json.loads(system.run("access init --cluster --json"))
+        papers, secret = Papers(system.root / "tls"), secrets.token_hex(32)
+        # `doctor` reports a certificate that expires soon.
+        papers.replace(issue(ca(), "node", HERE, now(), server=True, days=90))
+        self._ca, self._token = str(papers.ca), made["token"]
+        self._http = {number: free_port() for number in system.cluster.nodes}
+        for number, node in system.cluster.nodes.items():
+            node.arguments += (
+                *("--http-port", str(self._http[number]), "--cluster-secret", secret),
+                *("--access-admin-token-hash", made["admin_token_hash"], *papers.arguments()),
+            )
+        system.env |= {"SS_GOVERN_TOKEN": self._token, "SS_GOVERN_TLS_CA": self._ca}
+        system.cluster.start()
+        asyncio.run(self._until_whole())
+        system.run("access tokens create --role admin")
+        self.tokens = {
+            name: system.run(f"access grant {name} --uses config --calls {callee}").strip()
+            for name, callee in (("cart", "stock"), ("stock", "cart"))
+        }
+        grants = documented_grants("guides/gateway/operating", "gateway")
+        system.run("access roles set gateway " + " ".join(f"--grant '{each}'" for each in grants))
+        created = system.run("access tokens create --role gateway --json")
+        self.tokens["gateway"] = json.loads(created)["token"]
+
+    def connect(self) -> ssgovern.Registry:
+        return self.system.cluster.connect(namespace="default", tls=self._ca, token=self._token)
+
+    async def _until_whole(self) -> None:
+        async with self.connect() as registry:
+            await until_status(registry, is_whole(3), START_S)
+
+    def start_programs(self, name: str) -> list[subprocess.Popen[bytes]]:
+        """Start an instance of each service, and wait until both serve."""
+        system, token, port = self.system, self.tokens["cart"], free_port()
+        python = sys.executable, "-c", STOCK, str(port)
+        stock = system.start(f"stock-{name}", *python, SS_GOVERN_TOKEN=self.tokens["stock"])
+        wait_until(lambda: f":{port}" in system.run("get stock", codes=range(5)), seconds=START_S)
+        tls = "enable=true", "trustAll=false", f"trustCollectionChainPath=file:{self._ca}"
+        http, nacos = (
+            ",".join(f"127.0.0.1:{each}" for each in ports.values())
+            for ports in (self._http, system.nacos)
+        )
+        cart = system.start(
+            f"cart-{name}",
+            *("java", "-XX:TieredStopAtLevel=1", f"-Duser.home={system.root / name}"),
+            *(f"-Dnacos.remote.client.rpc.tls.{each}" for each in tls),
+            *("-jar", str(LAST_RELEASE / "examples/spring/target/cart.jar")),
+            *(f"--server.port={free_port()}", f"--spring.cloud.nacos.server-addr={nacos}"),
+            *(f"--ssgovern.server={http}", f"--ssgovern.tls-ca={self._ca}"),
+            # The example turns these on, and a retry would hide a failed call.
+            *("--ssgovern.auto-setup=false", "--ssgovern.timeouts-and-retries=false"),
+            SS_GOVERN_TOKEN=token,
+            spas_accessKey=token,
+            spas_secretKey="unused",
+        )
+        system.until_said(f"cart-{name}", ": registered ")
+        return [cart, stock]
+
+    async def publish(self, word: str) -> None:
+        """Put a word into both programs' configuration."""
+        async with self.connect() as registry:
+            await registry.configuration.publish("cart.properties", f"cart.title={word}")
+            await registry.configuration.publish("stock.txt", word)
+
+    def follows(self, word: str) -> None:
+        """Wait until new configuration and new rules have reached every client."""
+
+        def until_answered(path: str, text: str) -> None:
+            ask = partial(get, self.port, path)
+            wait_until(lambda: ask() == (200, text), ask, 120)
+
+        def switch(*paths: str) -> None:
+            answer = {"status": 200, "body": "closed"}
+            rules = [
+                {"name": f"s{n}", "on": True, "match": {"path": each}, "answer": answer}
+                for n, each in enumerate(paths)
+            ]
+            document = {"kind": "switch", "service": "stock", "rules": rules}
+            self.system.run("rules apply -", json.dumps(document))
+
+        switch("/", f"/{word}")
+        asyncio.run(self.publish(word))
+        until_answered(f"/{word}", "closed")
+        until_answered("/cart", f"{word}-v1 closed")
+        switch("/none")
+        until_answered("/cart", f"{word}-v1 {word}")
+
+
+async def _upgrade_nodes_with_kills(shop: Shop) -> None:
+    load, nodes = Load(), shop.system.cluster.nodes
+    async with shop.connect() as registry, load.on(registry, writers=2):
+
+        async def restart(number: int, how: signal.Signals) -> None:
+            before = await until_status(registry, is_whole(3), 120)
+            await asyncio.to_thread(nodes[number].kill, how)
+            await load.more(50)
+            if how == signal.SIGKILL:
+                versions = await asyncio.to_thread(shop.system.versions)
+                assert versions >= {"0.7.0", ssgovern.__version__}
+                await asyncio.to_thread(shop.follows, f"without-{number}")
+            nodes[number].start()
+            await until_status(registry, has_rejoined(number, before), 120)
+
+        controller = (await registry.cluster_status()).controller_id
+        first, second, last = sorted(nodes, key=lambda each: each == controller)
+        # After each kill, the majority consists of an old node and a new one.
+        for upgraded, killed in ((first, last), (second, first), (last, None)):
+            shop.system.install(f"node-{upgraded}")
+            await restart(upgraded, signal.SIGTERM)
+            if killed:
+                await restart(killed, signal.SIGKILL)
+
+
+@needs_spring
+@pytest.mark.timeout(1200)
+def test_a_secured_system_upgrades_while_nodes_are_killed(tmp_path: Path) -> None:
+    """No request or write is lost, and programs of 0.7.0 follow changes, start and drain."""
+    with ExitStack() as stack:
+        shop = Shop(system := System(tmp_path, stack, "8"))
+        asyncio.run(shop.publish("before"))
+        system.run("rules apply -", "{kind: entry, service: gateway, rules: [{forward: stock}]}")
+        programs = shop.start_programs("early")
+        command = *COMMAND, "gateway", f"--port={shop.port}"
+        gateway = system.start("gateway", *command, SS_GOVERN_TOKEN=shop.tokens["gateway"])
+        system.until_said("gateway", "serves")
+        with Traffic(shop.port, "/cart") as traffic:
+            system.run("backup before.ssgb")
+            asyncio.run(_upgrade_nodes_with_kills(shop))
+            system.install("operator")
+            shop.follows("nodes")
+            system.install("gateway")
+            gateway.send_signal(signal.SIGUSR2)
+            system.until_said("gateway", "serves", times=2)
+            counted = system.calls_counted()
+            shop.start_programs("late")
+            for each in programs:
+                assert each.poll() is None
+                each.terminate()
+                each.wait(START_S)
+            system.until_said("cart-early", "callers have confirmed")
+            shop.follows("after")
+            traffic.goes_on()
+            wait_until(lambda: system.calls_counted() > counted > 0, seconds=120)
+
+        assert system.versions() == {ssgovern.__version__}
+        system.run("backup before.ssgb --verify")
+        system.run("doctor")
