@@ -163,7 +163,7 @@ def test_items_reach_the_beans_in_order(shop: Shop, release: str) -> None:
         f"{{spring.config.activate.on-profile: {each}, cart.title: for {each}}}"
         for each in ("prod", "test")
     )
-    shop.publish("cart.yaml", documents)
+    assert "on-profile" not in shop.publish("cart.yaml", documents)
     assert beans(program).items() >= {"title": "for prod", "debug": False}.items()
 
     for audience, is_in in (
@@ -223,7 +223,11 @@ def test_a_bad_version_changes_no_bean(shop: Shop, release: str) -> None:
     said = shop.publish("cart.yaml", "{cart: {title: trolley, fixed: new}}")
     assert "restart to apply ${cart.fixed} of the bean configured" in said
     assert beans(program).items() >= {"title": "trolley", "size": 1}.items()
-    assert "restart" not in shop.publish("cart.yaml", "{cart.title: basket, pool.size: 3}")
+    of_library = "spring.task.execution.pool.core-size"
+    said = shop.publish("cart.yaml", f"{{{of_library}: 3}}")
+    assert f"may need a restart to apply {of_library}" in said
+    followed = "{cart.title: bag, pool.size: 4, logging.level.probe: info}"
+    assert "restart" not in shop.publish("cart.yaml", followed)
 
 
 def test_a_publisher_waits_for_a_slow_refresh(shop: Shop) -> None:
@@ -249,7 +253,7 @@ def test_a_gateway_keeps_its_routes_if_the_new_ones_are_bad(shop: Shop) -> None:
     shop.publish("cart.yaml", routes("SetStatus=201"), "")
     shop.grant("--uses config")
     program = shop.start("boot3", "ssgovern:cart.yaml", main="Edge").registered()
-    shop.publish("cart.yaml", routes("SetStatus=202"))
+    assert "restart" not in shop.publish("cart.yaml", routes("SetStatus=202"))
     assert get(program.port, "/shop")[0] == 202
     assert "cannot build the routes" in shop.publish("cart.yaml", routes("Nothing=1"), code=1)
     assert get(program.port, "/shop")[0] == 202

@@ -50,7 +50,7 @@ final class Bindings {
     final boolean isFixed;
 
     Injected(String bean, TypeDescriptor type, boolean isFixed) {
-      this.bean = ScopedProxyUtils.isScopedTarget(bean) ? bean.replaceFirst(".*?[.]", "") : bean;
+      this.bean = publicName(bean);
       this.expression = type.getAnnotation(Value.class).value();
       this.type = type;
       this.isFixed = isFixed;
@@ -97,10 +97,17 @@ final class Bindings {
                     || never.contains(type.getName()));
         prefixed.add(bean);
       }
+      // A prototype that was injected somewhere is not created again.
+      boolean isKept = definition.isPrototype() && beans.getDependentBeans(name).length > 0;
       for (TypeDescriptor each : parametersAndFields(type, definition)) {
-        injected.add(new Injected(name, each, definition.isSingleton()));
+        injected.add(new Injected(name, each, definition.isSingleton() || isKept));
       }
     }
+  }
+
+  /** Returns the name by which other beans know a bean, which may be that of its proxy. */
+  static String publicName(String bean) {
+    return ScopedProxyUtils.isScopedTarget(bean) ? bean.replaceFirst(".*?[.]", "") : bean;
   }
 
   /** The attribute's name and type differ between Boot 2 and 3. */

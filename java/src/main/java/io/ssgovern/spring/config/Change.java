@@ -79,7 +79,7 @@ final class Change {
         environment, isPlain ? "${" + key + "}" : String.valueOf(source.getProperty(key)));
   }
 
-  private static String resolved(ConfigurableEnvironment environment, String text) {
+  static String resolved(ConfigurableEnvironment environment, String text) {
     try {
       return environment.resolvePlaceholders(text);
     } catch (RuntimeException circular) {

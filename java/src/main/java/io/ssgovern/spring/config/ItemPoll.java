@@ -32,6 +32,7 @@ final class ItemPoll {
   static final Duration WAIT = Duration.ofSeconds(5);
 
   private static final int REPORT_CHARS_MAX = 200;
+  private static final String CUT = "... (see its log)";
 
   final Token token;
   final String namespace;
@@ -121,7 +122,9 @@ final class ItemPoll {
   }
 
   private static String shortened(String text) {
-    return text.substring(0, Math.min(text.length(), REPORT_CHARS_MAX));
+    return text.length() <= REPORT_CHARS_MAX
+        ? text
+        : text.substring(0, REPORT_CHARS_MAX - CUT.length()) + CUT;
   }
 
   /** Returns what was stored for the same imports. A secret has only its flag. Null for nothing. */

@@ -1,10 +1,16 @@
 package io.ssgovern.spring.config;
 
 import io.ssgovern.spring.gateways.GatewayRoutes;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Comparator;
 import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
@@ -87,17 +93,18 @@ final class Refresh {
 
   private void change(Map<ItemImport, Item> items) {
     Change change = new Change(Imports.copyOf(environment), with(items));
-    if (change.keys.isEmpty()) {
-      imports.use(items, environment);
-      return;
-    }
-    if (context.getBeanProvider(RefreshScope.class).getIfUnique() == null) {
-      throw new UnusableException("it needs a restart, as spring.cloud.refresh.enabled is false");
-    }
     if (bindings == null) {
       bindings = new Bindings(beans, environment);
       rehearsal = new Rehearsal(beans, bindings);
       removals = new Removals(beans, rehearsal);
+    }
+    if (change.keys.isEmpty()) {
+      imports.use(items, environment);
+      warn(change);
+      return;
+    }
+    if (context.getBeanProvider(RefreshScope.class).getIfUnique() == null) {
+      throw new UnusableException("it needs a restart, as spring.cloud.refresh.enabled is false");
     }
     rehearsal.check(change);
     Map<ItemImport, Item> old = imports.used;
@@ -107,10 +114,29 @@ final class Refresh {
       undo(old, new Change(change.after, change.before));
       throw e;
     } finally {
-      Set<String> stale = stale();
-      warning = stale.isEmpty() ? "" : "it needs a restart to apply " + String.join(", ", stale);
+      warn(change);
     }
     LOG.info("using " + Imports.describe(items) + "; changed properties: " + change.keys);
+  }
+
+  /** Names every change since the start that is not known to be in effect. */
+  private void warn(Change last) {
+    Change since = new Change(with(atStart), environment);
+    Set<String> stale = stale(since);
+    List<String> doubted =
+        new ArrayList<>(new Evidence(beans, bindings, routes != null).inDoubt(since));
+    doubted.removeAll(stale);
+    // The publisher sees only the start of a long warning.
+    doubted.sort(Comparator.comparing(each -> !last.keys.contains(each)));
+    Map<String, Collection<String>> parts = new LinkedHashMap<>();
+    parts.put("it needs a restart to apply ", stale);
+    parts.put("its own settings override ", Evidence.overridden(since));
+    parts.put("it may need a restart to apply ", doubted);
+    warning =
+        parts.entrySet().stream()
+            .filter(each -> !each.getValue().isEmpty())
+            .map(each -> each.getKey() + String.join(", ", each.getValue()))
+            .collect(Collectors.joining("; "));
     if (!warning.isEmpty()) {
       LOG.warn("the application has refreshed, but " + warning);
     }
@@ -175,8 +201,7 @@ final class Refresh {
   }
 
   /** Names what the environment has, and a bean is known to lack. */
-  private Set<String> stale() {
-    Change since = new Change(with(atStart), environment);
+  private Set<String> stale(Change since) {
     Set<ConfigurationPropertyName> fixed = new HashSet<>();
     Stream.of(READ_ONCE).map(ConfigurationPropertyName::of).forEach(fixed::add);
     Set<String> found = new TreeSet<>();

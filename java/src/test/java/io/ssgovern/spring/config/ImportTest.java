@@ -30,6 +30,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.beans.factory.annotation.Value;
 import org.springframework.boot.SpringBootVersion;
+import org.springframework.boot.autoconfigure.AutoConfigurationPackages;
 import org.springframework.boot.context.config.ConfigDataEnvironmentPostProcessor;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
@@ -37,14 +38,18 @@ import org.springframework.boot.context.properties.source.ConfigurationPropertyS
 import org.springframework.boot.env.RandomValuePropertySource;
 import org.springframework.cloud.autoconfigure.ConfigurationPropertiesRebinderAutoConfiguration;
 import org.springframework.cloud.autoconfigure.RefreshAutoConfiguration;
+import org.springframework.cloud.context.config.annotation.RefreshScope;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.StandardEnvironment;
+import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
 import org.springframework.util.StreamUtils;
 
 /** Which items a start uses, and which versions a refresh accepts. Real nodes are in compat. */
 class ImportTest {
+  private static final String DOUBT = "it may need a restart to apply ";
+
   @TempDir Path cache;
   private final Map<String, Map<String, Object>> items = new HashMap<>();
   private final AnnotationConfigApplicationContext context =
@@ -126,6 +131,32 @@ class ImportTest {
   @EnableConfigurationProperties(Frozen.class)
   static class WithFrozen {}
 
+  /** It keeps its properties, so it can read them at each use. */
+  static class Readers {
+    final Flags flags;
+
+    Readers(Flags flags) {
+      this.flags = flags;
+    }
+
+    @Bean
+    @ConfigurationProperties("library")
+    CustomizableThreadFactory library() {
+      return new CustomizableThreadFactory();
+    }
+
+    @Bean
+    StringBuffer connections(Pool pool) {
+      return new StringBuffer(pool.size);
+    }
+
+    @Bean
+    @RefreshScope
+    Runnable page(@Value("${page-title:} ${library.daemon:} ${spring.name:}") String text) {
+      return text::length;
+    }
+  }
+
   @BeforeEach
   void listen() throws IOException {
     node = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
@@ -189,14 +220,15 @@ class ImportTest {
     status = 503;
   }
 
-  private Pool start(String content) {
+  private Pool start(String content, Object... properties) {
     publish("a.yaml", content);
-    final Imports imports = load("ssgovern:a.yaml,optional:ssgovern:b.yaml");
+    final Imports imports = load("ssgovern:a.yaml,optional:ssgovern:b.yaml", properties);
     context.setEnvironment(environment);
     context.register(
         Beans.class,
         RefreshAutoConfiguration.class,
         ConfigurationPropertiesRebinderAutoConfiguration.class);
+    AutoConfigurationPackages.register(context, "io.ssgovern.spring.config");
     context.refresh();
     refresh = new Refresh(context, imports);
     return context.getBean(Pool.class);
@@ -318,9 +350,38 @@ class ImportTest {
   }
 
   @Test
+  void changesWithoutEvidenceOfTheirEffectAreNamed() throws IOException {
+    context.register(Readers.class);
+    start("{banner: hi}");
+    for (String key : "read.once spring.name flags.mux-wait library.daemon".split(" ")) {
+      assertHas(DOUBT + key, change("{banner: hi, " + key + ": true}").warning);
+    }
+    assertHas(DOUBT + "pool.size", change("{banner: hi, pool.size: 2}").warning);
+    assertHas(DOUBT + "z, pool.size", change("{banner: hi, pool.size: 2, z: 1}").warning);
+  }
+
+  @Test
+  void changesThatReachTheirReadersAreNotNamed() throws IOException {
+    context.register(Readers.class);
+    start("{banner: hi}");
+    String flags = "flags: {maxWait: '${base}', names.Big: x}, base: 2";
+    ItemPoll.Report report =
+        change("{banner: hi, pageTitle: a, logging.level.x: warn, " + flags + "}");
+    assertEquals("", report.rejection + report.warning);
+  }
+
+  @Test
+  void overriddenChangesAreNamed() throws IOException {
+    start("{banner: hi, pool.size: 1}", "pool.size", "5");
+    assertEquals(
+        "its own settings override pool.size", change("{banner: hi, pool.size: 2}").warning);
+    assertEquals("", change("{banner: hi, pool.size: 5}").warning);
+  }
+
+  @Test
   void removedPropertiesReturnToTheirDefaults() throws IOException {
     start("{banner: hi, flags: {max-wait: 9, names: {a: x, b: y}, unknown: 1}}");
-    assertEquals("", change("{banner: hi, flags.names.b: y}").warning);
+    assertEquals(DOUBT + "flags.unknown", change("{banner: hi, flags.names.b: y}").warning);
     Flags flags = context.getBean(Flags.class);
     assertEquals("5 {b=y}", flags.maxWait + " " + flags.names);
   }
