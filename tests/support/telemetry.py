@@ -30,6 +30,7 @@ from ssgovern.collector.federation import encoded_answer, parse_question
 from ssgovern.collector.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.collector.merging import follow_up, merged
 from ssgovern.collector.partials import PartialAnswer, read_partial
+from ssgovern.collector.store.claims import RequestClaims
 from ssgovern.collector.store.counts import CountStore
 from ssgovern.collector.store.database import QueryScope
 from ssgovern.collector.store.segments import DuckRecords
@@ -107,6 +108,7 @@ class Stores:
         now_ms: int = NOW_MS,
         records: Any = None,
         forwarder: Any = None,
+        claims: RequestClaims | None = None,
         **settings: Any,
     ) -> None:
         directory.mkdir(exist_ok=True)
@@ -119,6 +121,7 @@ class Stores:
             chosen,
             lambda: self.free_bytes,
             forwarder,
+            claims,
         )
         self.maintain()
 

@@ -35,6 +35,7 @@ from ssgovern.collector.intake import Intake
 from ssgovern.collector.membership import CollectorMembership
 from ssgovern.collector.skywalking.port import SkyWalkingPort
 from ssgovern.collector.snapshots import CountSnapshots
+from ssgovern.collector.store.claims import RequestClaims
 from ssgovern.collector.store.counts import FILE, CountStore
 from ssgovern.collector.store.directory import IDENTITY_FILE, CollectorDirectory
 from ssgovern.collector.store.records import RecordStore
@@ -191,8 +192,9 @@ class Collector:
         if settings.forward_url:
             receiver = RemoteSystem(settings.forward_url, settings.forward_headers_file)
             forwarder = OtlpForwarder(receiver, settings.forward_signals.split(","))
+        claims = RequestClaims(Path(settings.dir), self._number, settings.processes)
         self.writer = TelemetryWriter(
-            counts, records, settings, lambda: directory.free_bytes, forwarder
+            counts, records, settings, lambda: directory.free_bytes, forwarder, claims
         )
         readers = ThreadPoolExecutor(_QUERY_THREADS, "query")
         stack.callback(readers.shutdown, cancel_futures=True)

@@ -31,8 +31,9 @@ from ssgovern.collector.ingest.deliveries import (
 from ssgovern.collector.ingest.logs import ArrivalOrder
 from ssgovern.collector.ingest.sampling import drop_ordinary
 from ssgovern.collector.priority import QueryPriority
+from ssgovern.collector.store.claims import RequestClaims
 from ssgovern.collector.store.counts import CountStore
-from ssgovern.collector.store.journal import RequestJournal
+from ssgovern.collector.store.journal import JournalEntry, RequestJournal
 from ssgovern.collector.store.levels import DAY_S, HOUR_S
 from ssgovern.collector.store.metrics import MetricStore
 from ssgovern.collector.store.records import RecordStore
@@ -80,6 +81,7 @@ class TelemetryWriter:
         settings: TelemetrySettings,
         free_bytes: Callable[[], int],
         forwarder: OtlpForwarder | None = None,
+        claims: RequestClaims | None = None,
     ) -> None:
         self.counts, self.records = counts, records
         self.metrics = MetricStore(counts.directory, settings)
@@ -90,6 +92,7 @@ class TelemetryWriter:
         self.book = AddressBook()
         self.priority = QueryPriority()
         self._arrivals = ArrivalOrder()
+        self._claims = claims or RequestClaims(counts.directory)
         self._journal = RequestJournal(counts.directory)
         self._deferred: list[_Decoded] | None = None
         """The requests in the journal; None if they must be read from it."""
@@ -160,7 +163,7 @@ class TelemetryWriter:
         valid = [each for each in decoded if isinstance(each, _Decoded)]
         try:
             deferred = self._recovered()
-            new = self._without_repeats(valid, deferred)
+            new = self._claimed(self._without_repeats(valid, deferred), now_ms)
             if may_defer and self._has_room([*deferred, *new], size_bytes):
                 self._journal.append((each.delivery, now_ms) for each in new)
                 deferred += new
@@ -187,15 +190,24 @@ class TelemetryWriter:
     def _recovered(self) -> list[_Decoded]:
         """Return the deferred requests. After a start or a failed commit, decode them again."""
         if self._deferred is None:
-            read = []
-            for each, at_ms in self._journal.read():
-                try:
-                    read.append(self._decoded(each, each.body, at_ms))
-                except SsGovernError:
-                    # Another release has accepted it. It must not block all later requests.
-                    self.note_refused("invalid")
-            self._deferred = self._without_repeats(read, ())
+            self._deferred = self._without_repeats(self._decoded_again(self._journal.read()), ())
         return self._deferred
+
+    def _decoded_again(self, entries: Sequence[JournalEntry]) -> list[_Decoded]:
+        read = []
+        for each, at_ms in entries:
+            try:
+                read.append(self._decoded(each, each.body, at_ms))
+            except SsGovernError:
+                # Another release has accepted it. It must not block all later requests.
+                self.note_refused("invalid")
+        return read
+
+    def _claimed(self, requests: Sequence[_Decoded], now_ms: int) -> list[_Decoded]:
+        """Return the requests that no other process of this collector has received before."""
+        digests = {digest: each.delivery for each in requests if (digest := each.batch.digest)}
+        handed = self._claims.claim(digests, now_ms)
+        return [each for each in requests if each.batch.digest not in handed]
 
     def _without_repeats(
         self, requests: Sequence[_Decoded], earlier: Sequence[_Decoded]
@@ -224,6 +236,10 @@ class TelemetryWriter:
             deferred = self._recovered()
             if not deferred or abs(now_s - deferred[0].batch.now_ms // 1000) >= age_s:
                 self._commit(deferred, now_s)
+            for entries in self._claims.handed_over(now_s):
+                deferred = self._recovered()
+                if new := self._without_repeats(self._decoded_again(entries), deferred):
+                    self._commit([*deferred, *new], now_s)
         except SsGovernError as error:
             self._note("counts", error.message)
 
@@ -349,6 +365,7 @@ class TelemetryWriter:
             self._forwarder.close()
             if self._maintained_s:
                 self.maintain(self._maintained_s)
+        self._claims.close()
         self.counts.database.close()
         self.metrics.database.close()
         self.records.close()

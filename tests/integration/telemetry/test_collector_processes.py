@@ -26,7 +26,16 @@ from support.certificates import Papers
 from support.forked import run_forked
 from support.otlp_metrics import DELTA, counter, export, point
 from support.ports import free_port
-from support.telemetry import CollectorProcess, Watched, calls, now_ms, post_report, report
+from support.telemetry import (
+    CollectorProcess,
+    Watched,
+    calls,
+    now_ms,
+    post_report,
+    report,
+    span,
+    spans_of,
+)
 from support.waiting import wait_until
 
 import ssgovern
@@ -153,6 +162,30 @@ def test_processes_share_an_address_and_keep_their_history(
     check_history()
     assert node.edges()["shop", "db"] == 2
     assert not (tmp_path / "own/process-2").exists()
+
+
+def test_a_request_that_is_retried_after_a_kill_counts_once(
+    stack: ExitStack, tmp_path: Path
+) -> None:
+    """The retry reaches another process, and later the restarted one."""
+    node = Watched(stack, tmp_path)
+    collector = started(stack, node, tmp_path / "own", "--processes", "2")
+    node.collectors(2)
+    body = spans_of("web", span(at_ms=now_ms()))
+
+    def send(number: int) -> None:
+        url = f"http://127.0.0.1:{collector.port + number}/v1/traces"
+        node.http.post(url, content=body, headers={"content-type": PROTOBUF}).raise_for_status()
+
+    send(2)
+    assert collector.process is not None
+    [second] = psutil.Process(collector.process.pid).children()
+    second.kill()
+    wait_until(lambda: has_ended(second))
+    send(1)
+    node.collectors(2)
+    send(2)
+    assert node.edges() == {("", "web"): 1}
 
 
 def test_an_alarm_sees_the_calls_of_all_processes_and_fires_once(

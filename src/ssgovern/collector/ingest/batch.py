@@ -217,6 +217,11 @@ class TelemetryBatch:
         )
 
     @property
+    def digest(self) -> bytes:
+        """The digest in the receipt of an OTLP request; empty for any other request."""
+        return self.receipt[0] if self.receipt and not self.receipt[1] else b""
+
+    @property
     def dropped(self) -> dict[str, int]:
         """The number of items that the collector did not keep, by reason."""
         found: dict[str, int] = {}

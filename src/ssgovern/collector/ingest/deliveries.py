@@ -104,7 +104,14 @@ def batch_of(
         case "logs":
             read_logs(body, delivery.namespace, batch, book)
         case "metrics":
-            read_metrics(body, delivery.namespace, batch, book, skips=delivery.is_samples_only)
+            read_metrics(
+                body,
+                delivery.namespace,
+                batch,
+                book,
+                skips=delivery.is_samples_only,
+                address=delivery.sender,
+            )
         case "report":
             read_report(body, batch, book)
     if batch.denied and not batch:

@@ -85,7 +85,13 @@ def _add(
 
 
 def read_metrics(
-    body: bytes, namespace: str, batch: TelemetryBatch, book: AddressBook, *, skips: bool = False
+    body: bytes,
+    namespace: str,
+    batch: TelemetryBatch,
+    book: AddressBook,
+    *,
+    skips: bool = False,
+    address: str = "",
 ) -> None:
     """Add the points of an OTLP request. Raises InvalidArgumentError, LimitExceededError.
 
@@ -132,7 +138,7 @@ def read_metrics(
                 batch.losses[_SKIPPED] += len(points.data_points)
     if any(each.is_delta for each in batch.metrics):
         # Unlike a total, a delta would count twice if its request were sent again.
-        source = repr((namespace, batch.machine_of(""))).encode()
+        source = repr((namespace, address)).encode()
         batch.receipt = hashlib.sha256(source + body).digest()[:16], 0
 
 

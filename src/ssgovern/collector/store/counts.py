@@ -116,7 +116,7 @@ Most reports arrive within this delay, so most sums need to be computed only onc
 """
 _SUMS = {"sums": INTERVAL_S, "minutes": 60}
 _SUM_EVERY_S, _SUMS_KEPT_S = 60, 3 * DAY_S
-_DIGEST_KEPT_S = 600
+DIGEST_KEPT_S = 600
 _SIGNS_KEPT_S = HOUR_S
 """Longer than the baseline of a rollout and than any window of an alarm."""
 _REPORTER_KEPT_S = 7 * DAY_S
@@ -447,7 +447,7 @@ class CountStore:
                 if self._rolled_s.get(level.name) != due_s:
                     self._roll(connection, level.name, level.step_s)
                     self._rolled_s[level.name] = due_s
-            if abs(now_s - self._pruned_s) >= _DIGEST_KEPT_S:
+            if abs(now_s - self._pruned_s) >= DIGEST_KEPT_S:
                 self._prune(connection, now_s, kept_s)
                 self._pruned_s = now_s
             if self.disk_bytes > bytes_max and self._used_bytes(connection) > bytes_max:
@@ -521,7 +521,7 @@ class CountStore:
             "create or replace table receipts as"
             " select max(time_s) as time_s, sender, max(sequence) as sequence from receipts"
             " where time_s >= if(sequence = 0, ?, ?) group by sender",
-            [now_s - _DIGEST_KEPT_S, now_s - _REPORTER_KEPT_S],
+            [now_s - DIGEST_KEPT_S, now_s - _REPORTER_KEPT_S],
         )
         connection.commit()
 

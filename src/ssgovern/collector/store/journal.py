@@ -25,6 +25,32 @@ JournalEntry = tuple[TelemetryDelivery, int]
 """A request, and the time of its arrival in milliseconds."""
 
 
+def encode_entry(each: TelemetryDelivery, at_ms: int) -> tuple[bytes, bytes]:
+    """Return an entry in two pieces, so that its body is not copied."""
+    patterns = None if each.writable is None else each.writable.patterns
+    fields = each.signal, each.namespace, patterns, each.sender, each.is_samples_only
+    header = json.dumps((*fields, at_ms)).encode()
+    checksum = zlib.crc32(each.body, zlib.crc32(header))
+    return _HEAD.pack(checksum, len(header), len(each.body)) + header, each.body
+
+
+def decode_entries(content: bytes) -> tuple[list[JournalEntry], int]:
+    """Return the whole entries, and the offset at which they end."""
+    entries: list[JournalEntry] = []
+    end = 0
+    while (start := end + _HEAD.size) <= len(content):
+        checksum, header_bytes, body_bytes = _HEAD.unpack_from(content, end)
+        entry = content[start : start + header_bytes + body_bytes]
+        if not header_bytes or zlib.crc32(entry) != checksum:
+            break
+        signal, namespace, patterns, sender, skips, at_ms = json.loads(entry[:header_bytes])
+        writable = None if patterns is None else Reach(ServiceKey(*each) for each in patterns)
+        delivery = TelemetryDelivery(signal, entry[header_bytes:], namespace, writable)
+        entries.append((delivery._replace(sender=sender, is_samples_only=skips), at_ms))
+        end = start + len(entry)
+    return entries, end
+
+
 class RequestJournal:
     """The journal in a collector's directory. Methods raise StorageFailedError."""
 
@@ -50,22 +76,12 @@ class RequestJournal:
 
     def read(self) -> list[JournalEntry]:
         """Return the entries. A torn one at the end was never answered, and is left out."""
-        entries: list[JournalEntry] = []
         self.size_bytes = 0
         if not self._path.exists():
-            return entries
+            return []
         with self._opened() as file:
             content = file.read()
-        while (start := self.size_bytes + _HEAD.size) <= len(content):
-            checksum, header_bytes, body_bytes = _HEAD.unpack_from(content, self.size_bytes)
-            entry = content[start : start + header_bytes + body_bytes]
-            if not header_bytes or zlib.crc32(entry) != checksum:
-                break
-            signal, namespace, patterns, sender, skips, at_ms = json.loads(entry[:header_bytes])
-            writable = None if patterns is None else Reach(ServiceKey(*each) for each in patterns)
-            delivery = TelemetryDelivery(signal, entry[header_bytes:], namespace, writable)
-            entries.append((delivery._replace(sender=sender, is_samples_only=skips), at_ms))
-            self.size_bytes = start + len(entry)
+        entries, self.size_bytes = decode_entries(content)
         return entries
 
     def append(self, entries: Iterable[JournalEntry]) -> None:
@@ -73,13 +89,8 @@ class RequestJournal:
         with self._opened() as file:
             # This overwrites whatever a failed call has left.
             file.seek(self.size_bytes)
-            for each, at_ms in entries:
-                patterns = None if each.writable is None else each.writable.patterns
-                fields = each.signal, each.namespace, patterns, each.sender, each.is_samples_only
-                header = json.dumps((*fields, at_ms)).encode()
-                checksum = zlib.crc32(each.body, zlib.crc32(header))
-                file.write(_HEAD.pack(checksum, len(header), len(each.body)) + header)
-                file.write(each.body)
+            for each in entries:
+                file.writelines(encode_entry(*each))
             file.truncate()
             os.fsync(file.fileno())
             self.size_bytes = file.tell()

@@ -1,7 +1,8 @@
 """Writes applications' own metrics to a DuckDB file of their own, which has its own limits.
 
 New rows go into `points_10s`. The coarser levels keep the last row of each series in each step.
-Rows hold totals or levels, so a row that is stored twice changes no answer.
+Rows hold totals or levels, so a row that is stored twice changes no answer. A delta would,
+so the receipt of its request is written in the same transaction.
 
 A series' `stream` depends on how its resource was encoded, and its `meaning` does not. Rows from
 before meanings were stored, and those of older collectors, find their meaning through the stream.
@@ -14,10 +15,11 @@ from pathlib import Path
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
+from ssgovern.collector.ingest.addresses import RecentTable
 from ssgovern.collector.ingest.batch import TelemetryBatch
 from ssgovern.collector.ingest.metric_points import EXPORTS
 from ssgovern.collector.store.columns import append_columns
-from ssgovern.collector.store.counts import FIRST_NUMBER, marks_of
+from ssgovern.collector.store.counts import DIGEST_KEPT_S, FIRST_NUMBER, marks_of
 from ssgovern.collector.store.database import Connection, Database, append
 from ssgovern.collector.store.levels import DAY_S, HOUR_S, RESOLUTIONS, ROLLED
 from ssgovern.collector.store.metric_places import MetricPlaces
@@ -29,6 +31,7 @@ create table if not exists series (
     name varchar, kind varchar, unit varchar, description varchar, version varchar,
     instance varchar, attributes varchar);
 create table if not exists meanings (id bigint, meaning bigint);
+create table if not exists receipts (time_s bigint, sender blob, sequence bigint);
 create table if not exists marks (name varchar primary key, value bigint);
 """
 _LEVEL_SCHEMA = """
@@ -59,6 +62,7 @@ class MetricStore:
         self.is_used = self._path.exists()
         self._places = MetricPlaces(0, 0)
         self._serial = 0
+        self._digests: RecentTable[bytes, bool] = RecentTable(limits.TELEMETRY_RECEIPTS_MAX)
         self._done: dict[str, int] = {}
         """The period in which each task of the upkeep ran last."""
 
@@ -74,6 +78,8 @@ class MetricStore:
             serial or 0, FIRST_NUMBER, *(marks.get(f"rolled {each.name}", 0) for each in ROLLED)
         )
         self._places = MetricPlaces(self._settings.metrics_series, max(last_id or 0, FIRST_NUMBER))
+        for (digest,) in connection.execute("select sender from receipts").fetchall():
+            self._digests.put(digest, value=True)
         self.is_used = True
 
     def write(self, batches: Sequence[TelemetryBatch]) -> int:
@@ -83,7 +89,9 @@ class MetricStore:
         """
         with self.database.writing() as connection:
             places, count = self._places, 0
-            for batch in batches:
+            unseen = [e for e in batches if e.metrics and not self._digests.get(e.digest)]
+            receipts = [(each.now_ms // 1000, each.digest, 0) for each in unseen if each.digest]
+            for batch in unseen:
                 for point in batch.metrics:
                     is_kept = places.add(point, batch.now_ms, batch.losses)
                     count += is_kept and point.series.name != EXPORTS
@@ -93,7 +101,12 @@ class MetricStore:
             append(connection, "meanings", places.new_meanings)
             new = [[self._serial] * len(places.new_points), *zip(*places.new_points, strict=True)]
             append_columns(connection, "points_10s", (int, int, int, int, float, float, bytes), new)
+            if receipts:
+                columns = [*zip(*receipts, strict=True)]
+                append_columns(connection, "receipts", (int, bytes, int), columns)
             connection.commit()
+            for _, digest, _ in receipts:
+                self._digests.put(digest, value=True)
             places.new_series.clear()
             places.new_meanings.clear()
             places.new_points.clear()
@@ -114,6 +127,7 @@ class MetricStore:
                 if self._is_due(level.name, now_s // level.step_s):
                     self._roll(connection, level.name, level.step_s)
             if self._is_due("prune", now_s // HOUR_S):
+                connection.execute("delete from receipts where time_s < ?", [now_s - DIGEST_KEPT_S])
                 kept_s = self._settings.counts_days * DAY_S
                 for level in RESOLUTIONS:
                     before_s = now_s - min(kept_s, _KEPT_S.get(level.name, kept_s))

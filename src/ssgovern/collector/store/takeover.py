@@ -49,7 +49,8 @@ def take_over(old: CollectorDirectory, new: Path, settings: TelemetrySettings, n
 def _add_rows(connection: Connection, source: Database, origin: str) -> None:
     quoted = source.path.replace("'", "''")
     connection.execute(f"attach '{quoted}' as old (read_only); begin")
-    # Receipts stay behind, because a reporter repeats a report only to the same collector.
+    # Reports' receipts stay behind, because a reporter repeats a report only to the same collector.
+    connection.execute("insert into receipts from old.receipts where sequence = 0")
     tables = connection.execute(
         "select table_name, list(column_name) from duckdb_columns() where database_name = 'old'"
         " and table_name not in ('marks', 'receipts') group by all"
