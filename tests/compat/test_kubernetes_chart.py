@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import runpy
 import socket
@@ -10,6 +11,7 @@ import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -17,9 +19,11 @@ import httpx
 import pytest
 import yaml
 from control_plane import BIN, CHART, IMAGE, WAIT_S, ZONES, ControlPlane, control_plane, render
+from support.certificates import Papers
 from support.forked import run_forked
 from support.hosts import Hosts
 from support.pods import MANIFEST, ROOT, Pods, documented, files_in, manifests
+from support.ports import free_port
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(900)
@@ -143,6 +147,75 @@ def test_without_the_guard_helm_stops_no_second_node(plane: ControlPlane) -> Non
     assert len(before & uids(here.pods())) == 2
     here.run(resume)
     assert not before & uids(here.roll_out(3))
+
+
+def test_the_guard_follows_the_nodes(plane: ControlPlane, tmp_path: Path) -> None:
+    """It holds an update while a dead node's pod is still ready, also once it is created again."""
+    here, papers = plane.namespace("guarded"), Papers(tmp_path / "tls")
+    here.run(f"{INSTALL},updateGuard=true,zoneLookup=true")
+    here.run(f"{UPGRADE} --set zoneLookup=false")
+    pods, ports = here.roll_out(3), [free_port(2) for _ in range(3)]
+
+    def start(number: int) -> subprocess.Popen[bytes]:
+        """Run a real node with its pod's arguments and service account."""
+        spec = pods[name := f"ss-govern-{number}"]["spec"]
+        words = " ".join(spec["containers"][0]["args"])
+        user = {"token": here.token_of(spec["serviceAccountName"])}
+        settings = {
+            "DATA_DIR": tmp_path / name,
+            "NODE_ID": number + 1,
+            "NODE_NAME": name,
+            "LISTEN_PORT": ports[number],
+            "HTTP_PORT": ports[number] + 1,
+            "CLUSTER_CANDIDATES": ",".join(f"{n}@127.0.0.1:{e}" for n, e in enumerate(ports, 1)),
+            "TLS_CERT": papers.cert,
+            "TLS_KEY": papers.key,
+            "TLS_CA": papers.ca,
+        }
+        env = os.environ | {f"SS_GOVERN_{key}": str(value) for key, value in settings.items()}
+        env["KUBECONFIG"] = str(plane.kubeconfig_of(user, here.name))
+        command = sys.executable, "-m", "ssgovern.cli.main"
+        node = subprocess.Popen([*command, *re.sub(r"\$\(\w+\)", name, words).split()], env=env)
+        stack.enter_context(node)
+        stack.callback(node.kill)
+        return node
+
+    def until_update(outcome: str) -> None:
+        controller = {
+            "Impersonate-User": "system:serviceaccount:kube-system:statefulset-controller"
+        }
+        path = f"{here.core}/pods/ss-govern-2?dryRun=All"
+
+        def attempt() -> str:
+            response = plane.http.delete(path, headers=controller)
+            return "goes on" if response.is_success else response.text
+
+        wait_until(lambda: outcome in attempt(), attempt, 60)
+
+    def follows_readiness() -> None:
+        here.report("ss-govern-0", is_ready=False)
+        until_update("another node is down")
+        here.report("ss-govern-0", is_ready=True)
+        until_update("goes on")
+
+    follows_readiness()
+    with ExitStack() as stack:
+        nodes = [start(number) for number in (1, 2)]
+        until_update("another node is down")
+        nodes.append(start(0))
+        until_update("goes on")
+        nodes[-1].kill()
+        until_update("another node is down")
+
+        here.run("kubectl delete validatingadmissionpolicy,validatingadmissionpolicybinding --all")
+        until_update("goes on")
+        here.run(UPGRADE)
+        until_update("another node is down")
+        start(0)
+        until_update("goes on")
+        follows_readiness()
+        nodes[0].terminate()
+        assert nodes[0].wait(WAIT_S) == 0
 
 
 def test_gateways_and_collectors_spread_over_zones(plane: ControlPlane) -> None:

@@ -132,7 +132,11 @@ def test_updates_wait_for_a_dead_host(shop: Installation) -> None:
     until_in_sync(shop)
     before = shop.node_uids()
     host("power_off", dead)
+    # The nodes notice the death long before Kubernetes does.
+    shop.until("kubectl describe pod ss-govern-2 | grep 'may-stop: false'")
+    shop.run("kubectl rollout restart statefulset ss-govern")
     shop.until("kubectl get statefulset ss-govern | grep 2/3")
+    assert before[2] in shop.node_uids()
     until_in_sync(shop, dead)
 
     with shop.losing_none("updates while a host is dead", WRITES):

@@ -25,7 +25,8 @@ replicas: 3
 spread: required
 
 # true makes every update of the nodes wait while one of them is down, whichever tool started it.
-# It needs Kubernetes 1.30, and creates an admission policy, which stays until you delete it.
+# It needs Kubernetes 1.30, and creates admission policies, which stay until you delete them.
+# The nodes must be able to reach the API server.
 updateGuard: false
 
 # Above 0, the nodes' pods get a PriorityClass with this value. On full hosts, they then displace

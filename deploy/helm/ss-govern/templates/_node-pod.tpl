@@ -11,8 +11,8 @@
     spec:
       # On SIGTERM a node hands its shards over, but stays a member of the cluster.
       terminationGracePeriodSeconds: 60
-      automountServiceAccountToken: {{ .Values.zoneLookup }}
-      {{- if .Values.zoneLookup }}
+      automountServiceAccountToken: {{ or .Values.updateGuard .Values.zoneLookup }}
+      {{- if or .Values.updateGuard .Values.zoneLookup }}
       serviceAccountName: {{ toYaml $name }}
       {{- end }}
       {{- $own := deepCopy .Values }}
@@ -46,7 +46,7 @@
           {{- if .Values.maintenance }}
           command: [tini, --, sleep, infinity]
           {{- else }}
-          args: [kubernetes, server, $(POD_HOST), --zone=$(POD_ZONE){{ if .Values.zoneLookup }}, --look-up-zone{{ end }}]
+          args: [kubernetes, server, $(POD_HOST), --zone=$(POD_ZONE){{ if .Values.zoneLookup }}, --look-up-zone{{ end }}{{ if .Values.updateGuard }}, --guard=$(POD_NAME){{ end }}]
           {{- end }}
           {{- include "ss-govern.container" (list . .Values true) | nindent 10 }}
             - name: POD_DOMAIN

@@ -10,20 +10,25 @@ value: {{ int .Values.priority }}
 description: The nodes of ss-govern, on which its gateways and the applications depend.
 {{- end }}
 {{- if .Values.updateGuard }}
+{{- range $byBudget := list false true }}
+{{- $policy := ternary (printf "%s.budget" $unique) $unique $byBudget }}
 ---
-# Makes updates obey the nodes' disruption budget, which Kubernetes applies only to evictions.
+# Holds updates back while a node is down. Each node marks on its pod whether it may stop. A pod
+# without that mark, such as one of an earlier release, is judged by the disruption budget.
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
 metadata:
-  name: {{ $unique }}
-  # It must also guard the rollback to a revision that lacks it. And once it is deleted, the API
-  # server stops following the budgets, so a second installation would judge by old ones.
+  name: {{ $policy }}
+  # It must also guard the rollback to a revision that lacks it.
   annotations: {helm.sh/resource-policy: keep}
 spec:
+  {{- if $byBudget }}
+  # If this policy is deleted and created again, the API server gives it outdated budgets.
   paramKind: {apiVersion: policy/v1, kind: PodDisruptionBudget}
+  {{- end }}
   matchConstraints:
     namespaceSelector:
-      matchLabels: {kubernetes.io/metadata.name: {{ quote .Release.Namespace }}}
+      matchLabels: {kubernetes.io/metadata.name: {{ quote $.Release.Namespace }}}
     objectSelector:
       matchLabels: {app.kubernetes.io/name: {{ toYaml $name }}}
     resourceRules:
@@ -35,8 +40,14 @@ spec:
       expression: >-
         has(oldObject.status.conditions) &&
         oldObject.status.conditions.exists(c, c.type == 'Ready' && c.status == 'True')
+    - name: by-its-mark
+      expression: oldObject.metadata.?annotations[?'ss-govern/may-stop'].hasValue() != {{ $byBudget }}
   validations:
+    {{- if $byBudget }}
     - expression: params.status.disruptionsAllowed > 0
+    {{- else }}
+    - expression: oldObject.metadata.annotations['ss-govern/may-stop'] == 'true'
+    {{- end }}
       message: >-
         another node is down, so the update waits until it is ready.
         If that node needs the update, delete its pod
@@ -44,22 +55,53 @@ spec:
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: {{ $unique }}
+  name: {{ $policy }}
   annotations: {helm.sh/resource-policy: keep}
 spec:
-  policyName: {{ $unique }}
+  policyName: {{ $policy }}
   validationActions: [Deny]
+  {{- if $byBudget }}
   paramRef:
     name: {{ toYaml $name }}
-    namespace: {{ quote .Release.Namespace }}
+    namespace: {{ quote $.Release.Namespace }}
     parameterNotFoundAction: Allow
+  {{- end }}
 {{- end }}
-{{- if .Values.zoneLookup }}
+---
+# These rights stay as long as the policies, which would otherwise judge by outdated marks.
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata:
+  name: {{ $name }}-guard
+  annotations: {helm.sh/resource-policy: keep}
+rules:
+  - {apiGroups: [policy], resources: [poddisruptionbudgets], resourceNames: [{{ toYaml $name }}], verbs: [get]}
+  - apiGroups: [""]
+    resources: [pods/status]
+    verbs: [patch]
+    # This leaves room for `kubectl scale`.
+    resourceNames: [{{ range max 32 .Values.replicas | int | until }}{{ $name }}-{{ . }}, {{ end }}]
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata:
+  name: {{ $name }}-guard
+  annotations: {helm.sh/resource-policy: keep}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-guard}
+subjects:
+  - {kind: ServiceAccount, name: {{ toYaml $name }}, namespace: {{ quote .Release.Namespace }}}
+{{- end }}
+{{- if or .Values.updateGuard .Values.zoneLookup }}
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: {{ toYaml $name }}
+  {{- if .Values.updateGuard }}
+  annotations: {helm.sh/resource-policy: keep}
+  {{- end }}
+{{- end }}
+{{- if .Values.zoneLookup }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole

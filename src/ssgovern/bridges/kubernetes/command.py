@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import re
+import threading
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
+from pathlib import Path
 from typing import Any, TypeVar
 
 import click
@@ -23,6 +26,7 @@ from ssgovern.bridges.kubernetes.syncing import (
     PersistentSide,
     WatchedLists,
 )
+from ssgovern.bridges.kubernetes.update_guard import keep_annotated
 from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.bridges.migrate.group_bridge import fail, repeat
 from ssgovern.bridges.migrate.options import seconds_option
@@ -35,7 +39,8 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted
 from ssgovern.errors import SsGovernError
 from ssgovern.limits import ZONE_BYTES_MAX
-from ssgovern.model import check_name
+from ssgovern.model import check_name, instance_id
+from ssgovern.model.hosts import is_any
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.cluster_client import ClusterClient
 
@@ -286,8 +291,11 @@ async def _zone_of(host: str, kubeconfig: str | None, context: str | None) -> st
 @click.argument("host", callback=_names)
 @click.option("--zone", "known", default="", help="The pod's zone, if Kubernetes has told it.")
 @click.option("--look-up-zone", is_flag=True, help="Otherwise, ask the API server for it.")
+@click.option(
+    "--guard", metavar="POD", callback=_names, help="Mark on this pod whether the node may stop."
+)
 @_access_options
-def serve(host: str, known: str, look_up_zone: bool, **access: Any) -> int:
+def serve(host: str, known: str, look_up_zone: bool, guard: str | None, **access: Any) -> int:
     """Run `ss-govern server` in the zone of the Kubernetes node HOST, as the chart's pods do.
 
     A host without a zone counts as one, so that copies go to different hosts where possible.
@@ -306,4 +314,17 @@ def serve(host: str, known: str, look_up_zone: bool, **access: Any) -> int:
             click.echo(f"starting without a zone: {error}", err=True)
     zone_flag = f"--node-zone={known or host[:ZONE_BYTES_MAX]}"
     with server.make_context("server", [zone_flag]) as context:
+        if guard:
+            _start_guard(guard, context.params["config_file"], access)
         return int(server.invoke(context))
+
+
+def _start_guard(pod: str, config_file: Path | None, access: dict[str, Any]) -> None:
+    from ssgovern.server.node.config.load import load_config
+
+    config = load_config(config_file, os.environ, {})
+    host = "127.0.0.1" if is_any(config.http.hosts[0]) else config.http.hosts[0]
+    url = f"{'https' if config.tls.cert else 'http'}://{instance_id(host, config.http.port)}"
+    guarding = keep_annotated(lambda: KubeApi(find_access(**access), _TIMEOUT_S), pod, url)
+    # The main thread runs the node's event loop, or the supervisor of several nodes.
+    threading.Thread(target=asyncio.run, args=(guarding,), name="guard", daemon=True).start()

@@ -358,6 +358,9 @@ class HttpApp:
         # A header instead of a path, so that the same probe works with earlier releases.
         if not why and "ssg-in-sync" in headers and not self._backend.has_caught_up():
             why = "its copies are not in sync yet, or DNS may still give clients its old address"
+        if not why and "ssg-all-live" in headers:
+            nodes = self._backend.cluster_status(shards=False).nodes
+            why = "" if all(each.live for each in nodes) else "another node is down"
         return _health(why)
 
     async def _metrics(self, headers: Headers) -> tuple[int, Headers, bytes]:
