@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import signal
 import subprocess
 import sys
+import sysconfig
 from collections import Counter
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from pathlib import Path
 from typing import Any
 
+import grpc
+import psutil
 import pytest
 from aiohttp import ClientSession
 from requests import Session
@@ -28,6 +32,8 @@ import ssgovern
 
 PORT = os.environ["PORT"]
 options = {"service": os.environ["SERVICE"], "port": int(PORT), "grace": 0.3, "host": "127.0.0.1"}
+if os.environ["COMMAND"] == "ss-govern":
+    del options["port"]
 
 async def asgi(scope, receive, send):
     assert scope["type"] == "http"
@@ -38,12 +44,59 @@ async def asgi(scope, receive, send):
     await send({"type": "http.response.body", "body": PORT.encode()})
 
 def wsgi(environ, start_response):
-    environ["wsgi.input"].read()
+    environ["wsgi.input"].read(int(environ.get("CONTENT_LENGTH") or 0))
     start_response("200 OK", [("content-length", str(len(PORT)))])
     return [PORT.encode()]
 
 kind = os.environ["KIND"]
-app = getattr(ssgovern, kind).govern(globals()[kind], **options)
+if kind == "flask":
+    import flask
+    site = flask.Flask(__name__)
+    site.route("/pay", methods=["GET", "POST"])(lambda: PORT)
+    app = ssgovern.wsgi.govern(site, **options)
+elif kind == "fastapi":
+    import fastapi
+    site = fastapi.FastAPI()
+    site.api_route("/pay", methods=["GET", "POST"])(lambda: int(PORT))
+    app = ssgovern.asgi.govern(site, **options)
+elif kind == "plain":
+    app = wsgi
+else:
+    app = getattr(ssgovern, kind).govern(globals()[kind], **options)
+"""
+GRPC_APP = """
+import asyncio, os, signal, sys
+from concurrent.futures import ThreadPoolExecutor
+import grpc, ssgovern
+
+PORT, SERVICE = os.environ["PORT"], os.environ["SERVICE"]
+
+def bound(server, answer):
+    methods = dict.fromkeys(("GET", "POST"), grpc.unary_unary_rpc_method_handler(answer))
+    server.add_generic_rpc_handlers([grpc.method_handlers_generic_handler("Pay", methods)])
+    server.add_insecure_port(f"127.0.0.1:{PORT}")
+    return server
+
+async def answer(request, context):
+    return PORT.encode()
+
+async def main():
+    stop = asyncio.Event()
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stop.set)
+    if sys.argv[1] == "aio":
+        governed = [ssgovern.grpc.interceptor(service=SERVICE)]
+        server = bound(grpc.aio.server(interceptors=governed), answer)
+        await server.start()
+        await stop.wait()
+        await server.stop(30)
+    else:
+        governed = [ssgovern.grpc.blocking_interceptor(service=SERVICE)]
+        server = grpc.server(ThreadPoolExecutor(), interceptors=governed)
+        bound(server, lambda *_: PORT.encode()).start()
+        await stop.wait()
+        server.stop(30).wait()
+
+asyncio.run(main())
 """
 GUNICORN = "gunicorn app:app --bind 127.0.0.1:{port}"
 SERVERS = {
@@ -51,6 +104,25 @@ SERVERS = {
     "hypercorn": ("asgi", "hypercorn app:app --bind 127.0.0.1:{port}"),
     "gunicorn": ("wsgi", GUNICORN),
     "gunicorn with preload": ("wsgi", GUNICORN + " --preload --threads 2"),
+}
+RUN = "ss-govern run {service} --host 127.0.0.1 --port {port} -- "
+UWSGI = (
+    "uwsgi_python3 --http-socket 127.0.0.1:{port} -w app:app --master --die-on-term"
+    f" --enable-threads --lazy-apps --pythonpath {Path(ssgovern.__file__).parents[1]}"
+    f" --pythonpath {sysconfig.get_path('purelib')}"
+)
+OTHER_SERVERS = {
+    "gunicorn with gevent": ("wsgi", GUNICORN + " -k gevent"),
+    "gunicorn with uvicorn": ("asgi", GUNICORN + " -k uvicorn_worker.UvicornWorker"),
+    "granian asgi": ("asgi", "granian --interface asgi --port {port} app:app"),
+    "granian wsgi": ("wsgi", "granian --interface wsgi --port {port} app:app"),
+    "daphne": ("asgi", "daphne -p {port} app:app"),
+    "fastapi run": ("fastapi", "fastapi run app.py --host 127.0.0.1 --port {port}"),
+    "flask run": ("flask", "flask run --port {port}"),
+    "run without the SDK": ("plain", RUN + GUNICORN),
+    "run with uwsgi": ("wsgi", RUN + UWSGI),
+    "grpc aio": ("grpc", RUN + "python app.py aio"),
+    "grpc blocking": ("grpc", RUN + "python app.py blocking"),
 }
 WAIT_S = 120.0
 
@@ -60,10 +132,12 @@ class Server:
 
     def __init__(self, folder: Path, name: str, environ: dict[str, str]) -> None:
         self.port = free_port()
-        kind, command = SERVERS[name]
+        kind, command = (SERVERS | OTHER_SERVERS)[name]
         self.log = folder / f"{self.port}.log"
-        self._command = [sys.executable, "-m", *command.format(port=self.port).split()]
+        self._command = command.format(port=self.port, service=environ["SERVICE"]).split()
         self._environ = {**os.environ, **environ, "KIND": kind, "PORT": str(self.port)}
+        path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+        self._environ |= {"PATH": path, "COMMAND": self._command[0]}
         self.start()
 
     def start(self) -> None:
@@ -79,8 +153,10 @@ class Server:
 
     def signal_all(self, number: signal.Signals) -> None:
         if self.process.poll() is None:
-            with suppress(ProcessLookupError):
-                os.killpg(self.process.pid, number)
+            # `ss-govern run` starts its program in another process group.
+            for each in (self.process, *psutil.Process(self.process.pid).children()):
+                with suppress(ProcessLookupError):
+                    os.killpg(each.pid, number)
 
     def kill(self) -> None:
         self.signal_all(signal.SIGKILL)
@@ -88,7 +164,7 @@ class Server:
 
 
 class Load:
-    """One caller for each HTTP library."""
+    """One caller for each HTTP library, or for each kind of gRPC channel."""
 
     def __init__(self, url: str) -> None:
         self.method = "GET"
@@ -106,6 +182,12 @@ class Load:
             await asyncio.sleep(0.01)
 
     async def _call(self, client: Any) -> str:
+        if isinstance(client, grpc.aio.Channel):
+            return (await client.unary_unary(f"/Pay/{self.method}")(b"")).decode()
+        if isinstance(client, grpc.Channel):
+            return (
+                await asyncio.to_thread(client.unary_unary(f"/Pay/{self.method}"), b"")
+            ).decode()
         if isinstance(client, ClientSession):
             async with client.request(self.method, self._url) as response:
                 return await response.text()
@@ -118,7 +200,9 @@ class Load:
         await until(lambda: all(self.answered[each.port] >= 10 for each in servers), WAIT_S)
 
 
-@pytest.mark.parametrize("name", SERVERS)
+@pytest.mark.parametrize(
+    "name", [*SERVERS, *(pytest.param(each, marks=pytest.mark.long) for each in OTHER_SERVERS)]
+)
 def test_no_call_fails_that_a_retry_may_repair(
     name: str,
     rules_node: NodeProcess,
@@ -127,12 +211,16 @@ def test_no_call_fails_that_a_retry_may_repair(
     tmp_path: Path,
 ) -> None:
     """A restart drains and fails no POST, and neither a pause nor a kill fails a GET."""
-    (tmp_path / "app.py").write_text(APPS)
+    if "uwsgi" in name and shutil.which("uwsgi_python3") is None:
+        pytest.skip("uWSGI is not installed")
+    is_grpc = name.startswith("grpc")
+    (tmp_path / "app.py").write_text(GRPC_APP if is_grpc else APPS)
     environ = {"SERVICE": service, "SS_GOVERN_SERVER": rules_node.address}
     first, second = Server(tmp_path, name, environ), Server(tmp_path, name, environ)
     # A loaded machine may exceed the attempt's time-out by itself, hence the further attempts.
     retry = "attempt-timeout: 1s, retry: {attempts: 5, budget: 100%}"
-    rules = f"[{{match: {{method: GET}}, {retry}}}]"
+    reads = "path: /Pay/GET" if is_grpc else "method: GET"
+    rules = f"[{{match: {{{reads}}}, {retry}}}]"
     publish_rules(registry, f"kind: call\nservice: {service}\nrules: {rules}")
     load = Load(f"http://{service}/pay")
 
@@ -155,18 +243,22 @@ def test_no_call_fails_that_a_retry_may_repair(
         second.kill()
         await load.until_called(first)
 
+    async def clients(stack: AsyncExitStack) -> list[Any]:
+        if is_grpc:
+            aio = ssgovern.grpc.channel(service, registry, idempotent=["Pay/GET"])
+            blocking = ssgovern.grpc.blocking_channel(service, registry, idempotent=["Pay/GET"])
+            return [await stack.enter_async_context(aio), stack.enter_context(blocking)]
+        return [
+            await stack.enter_async_context(ssgovern.httpx.client(registry, timeout=WAIT_S)),
+            await stack.enter_async_context(ssgovern.aiohttp.session(registry)),
+            stack.enter_context(ssgovern.requests.session(registry)),
+        ]
+
     async def program() -> None:
-        with (
-            registry.subscribe(service) as listed,
-            ssgovern.requests.session(registry) as blocking,
-        ):
+        with registry.subscribe(service) as listed:
             await until(lambda: len(listed.instances) == 2, WAIT_S)
-            async with (
-                ssgovern.httpx.client(registry, timeout=WAIT_S) as httpx,
-                ssgovern.aiohttp.session(registry) as aiohttp,
-                asyncio.TaskGroup() as tasks,
-            ):
-                for client in (httpx, aiohttp, blocking):
+            async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
+                for client in await clients(stack):
                     tasks.create_task(load.call_with(client))
                 await faults()
                 load.is_running = False
