@@ -14,8 +14,8 @@ from support.browsers import chromium
 
 WAIT_MS = 90_000.0
 """A node compiles all templates for its first page, which takes long on a loaded machine."""
-REFUSED = ("Failed to load", "Response Status Error Code")
-"""Messages that the browser and htmx log for a rejected request."""
+REFUSED = ("Failed to load", "Response Status Error Code", "htmx:sendError", "htmx:afterRequest")
+"""Messages that the browser and htmx log for a rejected or unanswered request."""
 AXE = Path(__file__).with_name("axe.min.js")
 RUN_AXE = """async () => {
     const rules = { "color-contrast": { enabled: false } };

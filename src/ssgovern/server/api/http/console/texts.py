@@ -93,6 +93,10 @@ OWN_TEXTS = {
     "live": Text("Live", "实时"),
     "connecting": Text("Connecting", "正在连接"),
     "lost": Text("Connection lost", "连接已断开"),
+    "response_lost": Text(
+        "Connection lost. If you made a change, check whether it was saved.",
+        "连接已断开。如果你做了修改，请检查是否已保存。",
+    ),
     "lost_text": Text(
         "Showing data from {time}. Trying to reconnect…", "您看到的是旧数据（{time}）。正在重连……"
     ),

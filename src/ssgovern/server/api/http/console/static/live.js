@@ -432,7 +432,8 @@
         (xhr.status === 401 && hasEdit())
       )
         return;
-      toast(result.detail || (xhr.status ? `HTTP ${xhr.status}` : words().lost || ""), "bad");
+      const { lost } = byId("toasts").dataset;
+      toast(result.detail || (xhr.status ? `HTTP ${xhr.status}` : lost), "bad");
     });
   });
   document.addEventListener("htmx:beforeSwap", (e) => {
