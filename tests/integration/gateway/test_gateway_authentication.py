@@ -134,6 +134,18 @@ def test_a_token_must_be_signed_current_and_meant_for_the_entry(gateway: Gateway
     assert gateway.received == []
 
 
+def test_an_audience_is_compared_exactly(gateway: Gateway) -> None:
+    """Envoy alone ignores the scheme and a final slash, in the token and in the entry."""
+    jwt = {"audience": ["shop", "https://api.test/"], "jwks": {"keys": [PUBLIC]}}
+    gateway.load(f"{HEAD}- {json.dumps({'forward': 'orders', 'auth': {'jwt': jwt}})}")
+    for status, audiences in (
+        (200, ("shop", "https://api.test/", ["shop/", "shop"])),
+        (403, ("https://shop", "shop/", "http://api.test/", "https://api.test", ["a", "api.test"])),
+    ):
+        for each in audiences:
+            assert gateway.status("/", bearer(aud=each, sub="shop")) == status, each
+
+
 def test_a_claim_arrives_with_its_exact_value_or_not_at_all(gateway: Gateway) -> None:
     """A 64-bit id once reached the service as the nearest double, which is another user's id."""
     gateway.load(f"""{HEAD}

@@ -236,6 +236,8 @@ def script_metadata(
     if auth.jwt:
         told["claims"] = {"ssg-consumer": auth.jwt.consumer, **dict(auth.jwt.claims)}
         reserved += dict(auth.jwt.claims)
+        if auth.jwt.audiences:
+            told["audiences"] = dict.fromkeys(auth.jwt.audiences, True)
     if reserved:
         told["reserved"] = {name.replace("_", "-"): name for name in reserved}
     if address := entry.address:

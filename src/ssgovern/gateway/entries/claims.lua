@@ -108,9 +108,20 @@ local function claim_of(request, tokens, name)
   return assert(not (text:find("%c") or text:find("^ ") or text:find(" $")) and text)
 end
 
+-- Envoy's own comparison ignores `http://`, `https://` and a final slash; RFC 7519 does not.
+local function has_audience(tokens, audiences)
+  local first = assert(member_of(tokens, 1, "aud"))
+  for at = first, end_of(tokens, first) do
+    if tokens[at]:byte() == 34 and audiences[string_of(tokens[at])] then return true end
+  end
+  return false
+end
+
 -- Returns the value of each header in `claims`, or false for a claim that the token lacks.
-local function claim_headers(request, payload, claims)
+-- Returns nil for a token that has none of `audiences`.
+local function claim_headers(request, payload, claims, audiences)
   local tokens, values = tokens_of(from_base64url(payload)), {}
+  if audiences and not has_audience(tokens, audiences) then return nil end
   for header, name in pairs(claims) do values[header] = claim_of(request, tokens, name) end
   return values
 end

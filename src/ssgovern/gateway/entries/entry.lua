@@ -200,9 +200,10 @@ local function is_admitted(request, headers, entry)
     end
   elseif entry.claims then
     -- Only Envoy's filter for tokens can have set this header.
-    local is_exact, values = pcall(claim_headers, request, headers:get("ssg-payload"), entry.claims)
+    local is_exact, values = pcall(claim_headers, request, headers:get("ssg-payload"), entry.claims, entry.audiences)
     headers:remove("ssg-payload")
     if not is_exact then return refuse(request, "401", "A claim of the token does not fit in a header.", "Bearer") end
+    if not values then return refuse(request, "403", "The token's audience differs in its scheme or final slash.") end
     if not values["ssg-consumer"] then return refuse(request, "401", "The token names no consumer.", "Bearer") end
     for name, value in pairs(values) do
       if value then headers:replace(name, value) else headers:remove(name) end
