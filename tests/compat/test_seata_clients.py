@@ -50,6 +50,7 @@ SCENES = {
     "xa-rollback threw []": 100,
     "xa-failed threw []": 100,
     "xa-lost threw [lost]": 100,
+    "xa-unreported threw [lost]": 100,
 }
 """What each scene prints, and the balance that it leaves of 100."""
 
@@ -167,22 +168,28 @@ def test_at_tcc_and_xa_commit_and_roll_back(
     )
     program = site.start(build, build, f"Scenes {jdbc(at)} {jdbc(xa)}")
     until_all({build: partial(program.last, "done")}, "yes", START_S_MAX)
-    assert program.printed("scene") == list(SCENES)
+    scenes, unfinished = list(SCENES), [("UNDOING", 1), ("COMMITTING", 1)]
+    if build == "oldest":
+        # This client confirms a branch that its database does not know, so a node can only warn.
+        scenes[-1], unfinished = "xa-unreported returned [lost]", unfinished[:1]
+        assert any("before 1.5" in each.said() for each in site.cluster.nodes.values())
+    assert program.printed("scene") == scenes
 
     def left() -> list[tuple[str, int]]:
         return [(pb.State.Name(each.status.state), each.branches) for each in site.unfinished()]
 
-    until_all({"unfinished": left}, [("UNDOING", 1)])
+    until_all({"unfinished": left}, unfinished)
     balances = "select balance from account order by id"
     assert [each for (each,) in at.run(balances) + xa.run(balances)] == list(SCENES.values())
-    (dirty,) = site.unfinished()
+    dirty, *unreported = site.unfinished()
     # 1.4.2 asks for retries for ever, so its transaction is stuck only after five minutes.
     assert dirty.status.stuck == (build != "oldest")
 
     async def settle() -> None:
         async with site.cluster.connect(namespace="default") as sdk:
             coordinator = Coordinator(sdk.capability("transactions"))
-            await coordinator.intervene(dirty.status.id, pb.InterveneRequest.SETTLE)
+            for each in (dirty, *unreported):
+                await coordinator.intervene(each.status.id, pb.InterveneRequest.SETTLE)
 
     asyncio.run(settle())
     program.kill()

@@ -209,6 +209,8 @@ def status_of(transaction: pb.Transaction) -> pb.Status:
         began_ms=transaction.began_ms,
         resent=transaction.resent,
         results=results_of(transaction),
+        awaits_xa=transaction.state == pb.COMMITTING
+        and any(each.mode == pb.XA for each in remaining(transaction)),
     )
 
 

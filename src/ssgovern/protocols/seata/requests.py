@@ -1,7 +1,8 @@
 """Answers the requests of one Seata client from the coordinator.
 
-Invariant: only a transaction that is decided to commit gets a response that its client takes for a
-successful commit. Clients ignore the result code of that response, and before 1.7 its status too.
+Invariant: only a transaction that is decided to commit, and whose XA branches have all committed,
+gets a response that its client takes for a successful commit. Clients ignore the result code of
+that response, and before 1.7 its status too.
 A response of another type makes every client repeat the commit, and finally throw.
 """
 
@@ -17,9 +18,11 @@ from ssgovern.errors import (
     NotFoundError,
     RevisionConflictError,
     SsGovernError,
+    UnavailableError,
 )
 from ssgovern.protocols.seata import limits, wire
 from ssgovern.protocols.seata.wire import BranchStatus, Code, Status, Type
+from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.ids import is_xid, shard_of_domain, shard_of_id
 from ssgovern.sdk.transactions.limits import LOCK_WAIT_MS, TEXT_BYTES_MAX, TIMEOUT_MS_MAX
@@ -28,7 +31,7 @@ from ssgovern.wire.pb import transactions_pb2 as pb
 _logger = logging.getLogger("ssgovern.node")
 
 MODES: dict[int, pb.Mode] = {wire.AT: pb.AT, wire.TCC: pb.TCC, wire.XA: pb.XA}
-_READS_STATUS = (1, 7)
+_READS_STATUS, _REPORTS_UNKNOWN_XA = (1, 7), (1, 5)
 _DEFAULT_TIMEOUT_MS = 60_000
 _HOLDS_ITS_ROWS = re.compile(rb'"autoCommit"\s*:\s*false')
 _NO_SAGAS = "Seata's sagas are not supported: use AT, TCC or XA"
@@ -69,6 +72,7 @@ class ClientRequests:
         self._xid_address = xid_address
         self._check_initiator = check_initiator
         self._shard = shard_of_domain(coordinator.namespace, client.domain)
+        self._warnings = HourlyWarnings(_logger)
 
     async def answer(self, request: wire.Request, *, may_wait: bool) -> bytes:
         """Return the response. Raises `SsGovernError`s, for `refusal`."""
@@ -116,6 +120,11 @@ class ClientRequests:
 
     async def _commit(self, xid: str) -> bytes:
         status = await self._coordinator.decide(_xid(xid), commit=True, wait_s=limits.EFFECT_S)
+        if status.awaits_xa:
+            # Clients report no successful prepare, and their report of a failure may be lost.
+            problem = f"an XA branch of {xid} has not confirmed its commit, and may have failed"
+            _logger.warning("%s: see `ss-govern transactions show %s`", problem, xid)
+            raise UnavailableError(problem)
         if status.state in (pb.COMMITTING, pb.COMMITTED):
             return wire.success(Type.COMMIT, Status.COMMITTED)
         if status.cause == pb.WORKER:
@@ -135,6 +144,12 @@ class ClientRequests:
         if mode not in MODES:
             raise InvalidArgumentError(_NO_SAGAS)
         self._check_announced(resource)
+        if mode == wire.XA and client.version < _REPORTS_UNKNOWN_XA:
+            self._warnings.warn(
+                "%s uses XA with a Seata client before 1.5, which reports a branch that its"
+                " database has lost as committed: upgrade that client",
+                client.application,
+            )
         if mode == wire.AT and not self._is_in_domain(_xid(xid)):
             raise InvalidArgumentError(
                 f"transaction {xid} did not begin in domain {client.domain!r}, which has the locks"
@@ -231,6 +246,8 @@ def _status_of(status: pb.Status) -> Status:
     match status.state:
         case pb.OPEN:
             return Status.OPEN
+        case pb.COMMITTING if status.awaits_xa:
+            return Status.COMMITTING
         case pb.COMMITTING | pb.COMMITTED:
             return Status.COMMITTED
         case pb.UNDOING if status.stuck:

@@ -58,6 +58,7 @@ class Status(IntEnum):
 
     UNKNOWN = 0
     OPEN = 1
+    COMMITTING = 2
     UNDOING = 4
     TIMED_OUT_UNDOING = 6
     COMMITTED = 9

@@ -204,7 +204,7 @@ class Transaction(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., id: _Optional[str] = ..., name: _Optional[str] = ..., initiator: _Optional[str] = ..., pattern: _Optional[_Union[Pattern, str]] = ..., state: _Optional[_Union[State, str]] = ..., cause: _Optional[_Union[Cause, str]] = ..., reason: _Optional[str] = ..., began_ms: _Optional[int] = ..., deadline_ms: _Optional[int] = ..., changed_ms: _Optional[int] = ..., branches: _Optional[_Iterable[_Union[Branch, _Mapping]]] = ..., stuck: _Optional[str] = ..., held: _Optional[bool] = ..., check_resource: _Optional[str] = ..., checking: _Optional[bool] = ..., refused_step: _Optional[int] = ..., checksum: _Optional[int] = ..., traceparent: _Optional[str] = ..., domain: _Optional[str] = ..., restored: _Optional[bool] = ..., spoiled: _Optional[str] = ..., repeated: _Optional[bool] = ..., overruled: _Optional[bool] = ..., resent: _Optional[bool] = ..., scoped_keys: _Optional[bool] = ..., owner: _Optional[str] = ...) -> None: ...
 
 class Status(_message.Message):
-    __slots__ = ("id", "state", "cause", "reason", "refused_step", "stuck", "began_ms", "resent", "results")
+    __slots__ = ("id", "state", "cause", "reason", "refused_step", "stuck", "began_ms", "resent", "results", "awaits_xa")
     ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
@@ -214,6 +214,7 @@ class Status(_message.Message):
     BEGAN_MS_FIELD_NUMBER: _ClassVar[int]
     RESENT_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
+    AWAITS_XA_FIELD_NUMBER: _ClassVar[int]
     id: str
     state: State
     cause: Cause
@@ -223,7 +224,8 @@ class Status(_message.Message):
     began_ms: int
     resent: bool
     results: _containers.RepeatedCompositeFieldContainer[StepResult]
-    def __init__(self, id: _Optional[str] = ..., state: _Optional[_Union[State, str]] = ..., cause: _Optional[_Union[Cause, str]] = ..., reason: _Optional[str] = ..., refused_step: _Optional[int] = ..., stuck: _Optional[bool] = ..., began_ms: _Optional[int] = ..., resent: _Optional[bool] = ..., results: _Optional[_Iterable[_Union[StepResult, _Mapping]]] = ...) -> None: ...
+    awaits_xa: bool
+    def __init__(self, id: _Optional[str] = ..., state: _Optional[_Union[State, str]] = ..., cause: _Optional[_Union[Cause, str]] = ..., reason: _Optional[str] = ..., refused_step: _Optional[int] = ..., stuck: _Optional[bool] = ..., began_ms: _Optional[int] = ..., resent: _Optional[bool] = ..., results: _Optional[_Iterable[_Union[StepResult, _Mapping]]] = ..., awaits_xa: _Optional[bool] = ...) -> None: ...
 
 class Step(_message.Message):
     __slots__ = ("resource", "payload")

@@ -221,6 +221,26 @@ def test_orders_go_to_the_process_then_its_application_and_for_at_to_any(tmp_pat
     with_port(tmp_path, body)
 
 
+def test_an_xa_commit_succeeds_only_once_its_branches_confirm(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The branch may never have prepared. A slow TCC branch does not fail the commit."""
+    monkeypatch.setattr(limits, "EFFECT_S", 0.05)
+
+    async def body(_: Served, port: int) -> None:
+        async with connected(port, DATABASE) as client:
+            client.handle = lambda _: BranchStatus.CONFIRM_UNKNOWN_XA
+            for mode, status in ((wire.TCC, Status.COMMITTED), (wire.XA, Status.COMMITTING)):
+                await client.join(xid := await client.begin(), mode=mode)
+                assert await client.commits(xid) == (mode == wire.TCC)
+                assert await client.status(xid) == status
+            client.handle = obey
+            await until_status(client, xid, Status.COMMITTED)
+            assert await client.commits(xid)
+
+    with_port(tmp_path, body)
+
+
 def test_an_xa_branch_is_sought_at_every_process_of_its_application(tmp_path: Path) -> None:
     """MySQL shows a prepared branch only to its connection, whose process may have reconnected."""
 

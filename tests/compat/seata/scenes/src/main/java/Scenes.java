@@ -58,7 +58,7 @@ public class Scenes {
     static void pay(DataSource source) throws SQLException { sql(source, "update account set balance = balance - 10 where id = " + account); }
 
     /** Loses the connection before the prepare, and swallows the error as Spring does when it closes one. */
-    static void bookAndLose(DataSource source, DataSource plain) {
+    static void bookAndLose(DataSource source, DataSource plain, boolean commits) {
         boolean isMysql = plain instanceof MysqlDataSource;
         try (Connection connection = source.getConnection()) {
             connection.setAutoCommit(false);
@@ -67,7 +67,8 @@ public class Scenes {
             ResultSet id = statement.executeQuery(isMysql ? "select connection_id()" : "select pg_backend_pid()");
             id.next();
             sql(plain, (isMysql ? "kill %d" : "select pg_terminate_backend(%d, 60000)").formatted(id.getLong(1)));
-            connection.commit();
+            // A rollback that fails is not reported to the coordinator.
+            if (commits) connection.commit(); else connection.rollback();
         } catch (SQLException swallowed) {
             calls.add("lost");
         }
@@ -123,7 +124,8 @@ public class Scenes {
         scene("xa-commit", other, () -> global.run(() -> pay(xa)));
         scene("xa-rollback", other, () -> global.run(() -> { pay(xa); refuse(); }));
         scene("xa-failed", other, () -> global.run(() -> sql(xa, "insert into account values (" + account + ", 0)")));
-        scene("xa-lost", other, () -> global.run(() -> { pay(xa); bookAndLose(xa, other); }));
+        scene("xa-lost", other, () -> global.run(() -> { pay(xa); bookAndLose(xa, other, true); }));
+        scene("xa-unreported", other, () -> global.run(() -> bookAndLose(xa, other, false)));
         System.out.println("done: yes");
         Thread.sleep(Long.MAX_VALUE);
     }
