@@ -25,6 +25,8 @@ SYSTEM_NAMESPACE = "ssg-system"
 DEFAULT_GROUP = "default"
 LINK_REPORTS_GROUP = "ssg-sites"
 """In each namespace, holds the reports of the links to other sites, as instances."""
+GATEWAYS_GROUP = "ssg-gateways"
+"""In each namespace, holds a persistent instance for each gateway that checks API keys."""
 
 
 class ServiceKey(NamedTuple):

@@ -7,7 +7,7 @@ from functools import partial
 
 from ssgovern.cli.doctor.visit import DoctorVisit, ask_every_primary
 from ssgovern.model.hosts import is_loopback
-from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.model.names import GATEWAYS_GROUP, SYSTEM_NAMESPACE
 from ssgovern.server.health.findings import Finding
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
@@ -28,7 +28,9 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
             f"{each.service.namespace}/{each.service.service}"
             for answer in answers
             for each in answer.instances
-            if is_loopback(each.instance.host) and each.service.namespace != SYSTEM_NAMESPACE
+            if is_loopback(each.instance.host)
+            and each.service.namespace != SYSTEM_NAMESPACE
+            and each.service.group != GATEWAYS_GROUP
         }
     if services:
         yield Finding(

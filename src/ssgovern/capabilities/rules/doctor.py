@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from dataclasses import replace
 
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
+from ssgovern.capabilities.rules.gateways import REVOCATION_WAIT_S, forget_command, gateways_except
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.doctor.visit import DoctorVisit
@@ -45,6 +46,15 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                 yield Finding("rule-rejected", "warning", problem, remedy, rejections[0])
             elif name.kind == "entry" and not following:
                 yield no_gateway(registry.namespace, group, name)
+            if name.kind == "consumer":
+                store = RuleStore(registry, group)
+                current = (e for e in following if e.connected and e.behind_s < REVOCATION_WAIT_S)
+                if gateways := await gateways_except(store, name.service, current):
+                    who = counted(len(gateways), "gateway")
+                    problem = f"{who} stopped following {where}, and may accept revoked keys"
+                    command = forget_command(store, name.service)
+                    remedy = f"reconnect or stop each. If one no longer exists, run `{command}`."
+                    yield Finding("gateway-silent", "warning", problem, remedy, ", ".join(gateways))
         async for finding in withheld(registry, visit.now_ms):
             yield finding
         for group, service in services:

@@ -16,6 +16,7 @@ from ssgovern.errors import ConfigError, PermissionDeniedError, SsGovernError
 from ssgovern.gateway.agent.agent import Agent
 from ssgovern.gateway.agent.gateway import GatewayLayout
 from ssgovern.gateway.agent.hosts import HostNames, is_address
+from ssgovern.gateway.agent.record import gateway_id, keep_record, remove_record
 from ssgovern.gateway.agent.source import AgentContext
 from ssgovern.gateway.commands.options import agent_client, directory_for, envoy_options
 from ssgovern.gateway.commands.signals import OperatorSignals
@@ -34,7 +35,7 @@ from ssgovern.runtime.container import describe_probe
 from ssgovern.sdk.calls.records.state import ServedPlace
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.enforcers.reports import reported_by
-from ssgovern.sdk.rules.language.items import check_service
+from ssgovern.sdk.rules.language.items import GATEWAY_ID, check_service
 
 _TLS_PORT = 8443
 _ASK_S = 5.0
@@ -215,7 +216,6 @@ async def gateway(
     heap_bytes = memory_mib_max << 20 if memory_mib_max else default_heap_bytes()
     binary = find_envoy(envoy)
     report = ConnectionReport("the gateway keeps serving what it knows", announce)
-    features = reported_by("gateway", serves=service)
 
     hosts = HostNames(announce)
 
@@ -253,6 +253,8 @@ async def gateway(
             )
             on_state = report.on_state_change
             registry = agent_client(target, directory, service, "gateway", zone, on_state)
+            id_ = gateway_id(directory, registry.capability("rules").runtime.random_bytes(8))
+            features = (*reported_by("gateway", serves=service), GATEWAY_ID + id_)
             context = AgentContext(registry, key, labels, features, hosts, announce)
             trust = write_trust(directory, upstream_ca)
             layout = GatewayLayout(options, credentials, hosts, recompose)
@@ -270,10 +272,12 @@ async def gateway(
                     steering = await agent.steer(proxy, layout, place)
                     agent.spawn(credentials.run())
                     agent.spawn(signals.reopen_logs(supervisor))
-                    await first(serve(), agent.wait_failed(), stop.requested.wait())
+                    recording = keep_record(context, steering, id_, min(ports.values()))
+                    await first(serve(), recording, agent.wait_failed(), stop.requested.wait())
                     agent.leaves_envoy = signals.is_upgrading and not stop.requested.is_set()
                     if not agent.leaves_envoy:
                         await first(supervisor.drain(grace_s), stop.forced.wait())
+                        await remove_record(context, id_)
     if agent.leaves_envoy and stop.requested.is_set():
         await supervisor.stop()
     elif agent.leaves_envoy:

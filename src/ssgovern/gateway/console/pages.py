@@ -17,6 +17,7 @@ from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.rules import consumers
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.rows import RuleRow, rule_rows
+from ssgovern.capabilities.rules.gateways import unconfirmed_gateways
 from ssgovern.capabilities.telemetry.answers import NamedCalls
 from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
@@ -194,6 +195,9 @@ async def change_consumer(site: Site, call: ConsoleCall) -> Response:
     note_changed(call.scope, [(document.title, "", f"{result}: {action} {name}")])
     if not made.version:
         return action_response(call.renderer.say("did_config_propose", name=document.title), secret)
+    if not secret and (gateways := await unconfirmed_gateways(store, document)):
+        warning = call.renderer.say("gateway_unconfirmed", name=name, gateways=", ".join(gateways))
+        return action_response(warning, warns=True)
     return action_response(call.renderer.say(f"gateway_did_{action}", name=name), secret)
 
 

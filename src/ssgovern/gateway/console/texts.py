@@ -64,13 +64,12 @@ TEXTS = {
     "gateway_remove_ask": Text("Remove {name} and all its keys?", "删除 {name} 及其全部密钥？"),
     "gateway_did_add": Text("The key of {name}", "{name} 的密钥"),
     "gateway_did_add-key": Text("The new key of {name}", "{name} 的新密钥"),
-    "gateway_did_revoke": Text(
-        "Revoked a key of {name}. A gateway accepts it until it has received this change",
-        "已吊销 {name} 的一个密钥。网关在收到此变更之前仍会接受它",
+    "gateway_unconfirmed": Text(
+        "The change is stored, but these gateways have not confirmed it, and may still accept"
+        " the key of {name}: {gateways}",
+        "变更已保存，但以下网关尚未确认，可能仍会接受 {name} 的密钥：{gateways}",
     ),
-    "gateway_did_remove": Text(
-        "Removed {name}. A gateway accepts its keys until it has received this change",
-        "已删除 {name}。网关在收到此变更之前仍会接受其密钥",
-    ),
+    "gateway_did_revoke": Text("Revoked a key of {name}", "已吊销 {name} 的一个密钥"),
+    "gateway_did_remove": Text("Removed {name}", "已删除 {name}"),
     "done_gateway_key": Text("changed a consumer of {service}", "更改了 {service} 的消费者"),
 }

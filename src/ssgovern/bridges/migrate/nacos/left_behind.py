@@ -16,7 +16,7 @@ from ssgovern.bridges.migrate.nacos.values import (
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.copies import origin_of
-from ssgovern.model.names import LINK_REPORTS_GROUP, SYSTEM_NAMESPACE
+from ssgovern.model.names import GATEWAYS_GROUP, LINK_REPORTS_GROUP, SYSTEM_NAMESPACE
 from ssgovern.protocols.nacos.names import NACOS_GROUP, NAMESPACES_GROUP, PUBLIC, NacosNames
 from ssgovern.sdk.configuration.content import check_size
 
@@ -54,7 +54,7 @@ def our_namespaces(ids: Iterable[str], names: NacosNames) -> list[str]:
 
 def is_reserved(key: ServiceKey, *, is_item: bool) -> bool:
     """Whether a name belongs to ss-govern itself, so that the bridge copies it in no direction."""
-    if key.namespace == SYSTEM_NAMESPACE or key.group == LINK_REPORTS_GROUP:
+    if key.namespace == SYSTEM_NAMESPACE or key.group in (GATEWAYS_GROUP, LINK_REPORTS_GROUP):
         return True
     return is_item and (key.service.startswith("@") or key.group == NAMESPACES_GROUP)
 

@@ -19,6 +19,11 @@ from ssgovern.capabilities.rules.consumers import (
     list_consumers,
     new_key,
 )
+from ssgovern.capabilities.rules.gateways import (
+    REVOCATION_WAIT_S,
+    forget_command,
+    unconfirmed_gateways,
+)
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
@@ -119,7 +124,10 @@ async def add_key(
 async def revoke(
     target: Target, name: str, key: str, gateway: str, comment: str, wait_s: float | None
 ) -> int:
-    """End one key of a consumer. `list` shows the ids."""
+    """End one key of a consumer. `list` shows the ids.
+
+    Exits with 1, and names the gateways, if some do not confirm it within 5 s or --wait.
+    """
     return await _run(target, gateway, ConsumerEdit("revoke", name, key), comment, wait_s)
 
 
@@ -140,11 +148,14 @@ async def _run(
     async with connected(target) as registry:
         store = RuleStore(registry, target.group_name)
         name, version = await edit_consumer(store, gateway, edit, comment=comment)
+        ends_keys, gateways = key is None, None
+        if ends_keys and version.version:
+            gateways = await unconfirmed_gateways(store, name, wait_s or REVOCATION_WAIT_S)
         # Print the key before waiting, since it is valid even if the wait fails.
         if target.json:
             result = {"consumer": edit.name, "key": key, "key_id": key and key_id(digest_of(key))}
             numbers = {"version": version.version or None, "proposal": version.proposal or None}
-            print_json({**result, "document": name.title, **numbers})
+            print_json({**result, "document": name.title, **numbers, "unconfirmed": gateways})
         elif key:
             click.echo(key)
         if not version.version:
@@ -156,10 +167,20 @@ async def _run(
             if failures := await unapproved(store, [RuleChange(name, "change", version)], wait_s):
                 click.echo(failures[name], err=True)
                 return EXIT_FAILED
+            if ends_keys:
+                gateways = await unconfirmed_gateways(store, name, wait_s)
         elif not target.json:
             kept = f"; keep the key, whose id is {key_id(digest_of(key))}" if key else ""
             click.echo(visible(f"published {name.title} version {version.version}{kept}"), err=True)
-        if wait_s is not None and not (found := await store.wait_applied(name, wait_s)).complete:
+        if gateways:
+            warning = (
+                f"These gateways have not confirmed it, and may still accept the key:"
+                f" {', '.join(gateways)}. Reconnect or stop them. If one no longer exists, run"
+                f" `{forget_command(store, gateway)}`."
+            )
+            click.echo(visible(warning), err=True)
+            return EXIT_FAILED
+        if key and wait_s and not (found := await store.wait_applied(name, wait_s)).complete:
             click.echo(visible(f"it is not applied everywhere: {missing(found)}"), err=True)
             return EXIT_FAILED
     return EXIT_OK

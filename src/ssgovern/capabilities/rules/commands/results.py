@@ -23,6 +23,7 @@ from ssgovern.capabilities.rules.commands.statuses import (
 from ssgovern.capabilities.rules.enforcement.followers import (
     OutdatedClient,
 )
+from ssgovern.capabilities.rules.gateways import unconfirmed_gateways
 from ssgovern.capabilities.rules.store import (
     RuleStore,
 )
@@ -135,6 +136,12 @@ async def finish(
             delivery = await store.wait_applied(name, max(1.0, deadline_s - time.monotonic()))
             if not delivery.complete:
                 failures[name] = missing(delivery)
+            elif name.kind == "consumer" and (
+                gateways := await unconfirmed_gateways(store, name, deadline_s - time.monotonic())
+            ):
+                failures[name] = visible(
+                    f"these gateways have not confirmed it: {', '.join(gateways)}"
+                )
             elif name not in also:
                 following = await store.following(name)
                 received += 1

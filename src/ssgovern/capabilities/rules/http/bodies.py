@@ -74,6 +74,10 @@ class ConsumerChanged(Body):
     proposal: int | None = Field(description="the proposal that awaits approval, if any")
     key: str | None = Field(description="the new key, which cannot be read again")
     key_id: str | None
+    unconfirmed: list[str] | None = Field(
+        description="after `revoke` or `remove`, the gateways that may still accept the key,"
+        " because they did not confirm the change within 5 s; otherwise, and for a proposal, null"
+    )
 
 
 class ListedConsumer(Body):

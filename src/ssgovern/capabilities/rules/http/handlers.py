@@ -19,6 +19,7 @@ from ssgovern.capabilities.rules.enforcement.followers import (
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus
 from ssgovern.capabilities.rules.enforcement.survey import HANDLER_PATIENCE_S, RuleSurvey
 from ssgovern.capabilities.rules.explaining import request_from
+from ssgovern.capabilities.rules.gateways import unconfirmed_gateways
 from ssgovern.capabilities.rules.http import bodies
 from ssgovern.capabilities.rules.store import RuleStore, audited_change
 from ssgovern.model import ServiceKey
@@ -159,6 +160,9 @@ async def change_consumer(context: ApiContext, request: ApiRequest) -> Answer:
         proposal=None if version.version else version.proposal,
         key=key,
         key_id=key and consumers.key_id(consumers.digest_of(key)),
+        unconfirmed=await unconfirmed_gateways(store, name)
+        if version.version and not key
+        else None,
     )
     return Answer(changed)
 

@@ -13,6 +13,7 @@ from typing import NamedTuple
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name
+from ssgovern.model.names import GATEWAYS_GROUP
 from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     KINDS,
@@ -30,6 +31,8 @@ BROWSER_STEP = "ssg-browser-step="
 
 Older clients would skip a rule with a new field, and they ignore a note.
 """
+GATEWAY_ID = "gateway-id:"
+"""Begins the feature by which a gateway names its record."""
 _REST = rf"({'|'.join(KINDS)})(?:\.({PART}))?"
 _ITEM = re.compile(rf"@(.+){re.escape(MARK)}{_REST}\.yaml")
 _TITLE = re.compile(rf"(.+)\.{_REST}")
@@ -108,13 +111,24 @@ def check_service(service: str) -> None:
         raise InvalidArgumentError(f"the name {service} is reserved", field="service")
 
 
+def gateway_records(group: str, gateway: str) -> str:
+    """Return the service in `GATEWAYS_GROUP` whose instances stand for a gateway's processes."""
+    return f"{group}/{gateway}/processes"
+
+
 def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
     """Yield the rights that come with the right `action` on some services.
 
     A user who may read or register a service may also read that service's rules and the
     namespace-wide rules. The service's callers and instances need the rules in order to obey them.
+    A gateway may keep its record, and a reader of its rules may read that.
     """
+    namespace, group, name = services
     if action in ("read", "register"):
-        yield "config-read", services._replace(service=f"@{services.service}{MARK}*")
-        wide = f"{item_prefix(EVERY_SERVICE)}*"
-        yield "config-read", ServiceKey(services.namespace, DEFAULT_GROUP, wide)
+        yield "config-read", services._replace(service=f"@{name}{MARK}*")
+        yield "config-read", ServiceKey(namespace, DEFAULT_GROUP, f"{item_prefix(EVERY_SERVICE)}*")
+        records = ServiceKey(namespace, GATEWAYS_GROUP, f"{gateway_records(group, name)}*")
+        yield from ((each, records) for each in dict.fromkeys(("read", action)))
+    elif action == "config-read" and (name == "*" or name.startswith("@")):
+        gateway = name.removeprefix("@").partition("/")[0]
+        yield "read", ServiceKey(namespace, GATEWAYS_GROUP, f"{gateway_records(group, gateway)}*")
