@@ -58,6 +58,7 @@ _FLAGS = (
     "--telemetry-start=never",
     "--consul-kv-group=consul",
     "--dns-anonymous-roles=reader",
+    "--dns-silent-when-cut-off",
     "--seata-anonymous-roles=transactions-client",
     "--seata-allowed-networks=10.99.0.0/24",
     "--sentinel-allowed-networks=10.99.0.0/24",

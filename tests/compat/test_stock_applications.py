@@ -121,15 +121,12 @@ def test_a_change_arrives(site: StockSite, measured: list[str]) -> None:
 def test_clients_leave_a_faulty_node(site: StockSite, fault: Fault, measured: list[str]) -> None:
     """The only change during the fault reaches every client before the node is repaired."""
     site.gather_clients()
-    with column(site, fault.__name__, measured) as late:
+    with column(site, fault.__name__, measured):
         with ExitStack() as repairs:
             fault(site, repairs)
             site.change()
             time.sleep(FAULT_S)
-            # A resolver asks its first address every time, so it stays at a node that answers.
-            staying = ("dns",) if fault in (cut_off, large_packets) else ()
-            site.until_none(Watch.behind, but=staying)
-            late.update(name for name in staying if site.watches[name].behind())
+            site.until_none(Watch.behind)
             site.assert_guards_act()
         site.until_well()
         site.assert_guards_act()

@@ -21,7 +21,7 @@ _OWN_URL = re.compile(
     # A service may well have the routes /v1/logs and /v1/metrics, but hardly on OTLP's port.
     |(?:/ssg/v1/report|/v1/traces|(?<=:4318)/v1/(?:logs|metrics))\Z
     |/nacos/v[123]/
-    |(?:/ns/[^/?]+)?/ss-govern/watch
+    |(?:/ss-govern/fit)?(?:/ns/[^/?]+)?/ss-govern/watch
     |/eureka/+(?:v2/)?(?:apps|vips|svips)\b
     |/v1/(?:agent/(?:service|check|self)|(?:catalog|health)/services?\b|status/leader
         |kv/[^?]*\?.*\b(?:index|recurse)\b)

@@ -18,6 +18,8 @@ UDP_BYTES_MAX = 4_096
 """The largest datagram that we send, even if the client accepts more."""
 THE_QUESTION = b"\xc0\x0c"
 """A compression pointer to the name in the question section."""
+STALE_ANSWER = struct.pack(">3H", 15, 2, 3)
+"""The EDNS option for an answer that may be outdated (RFC 8914, 4.4)."""
 
 _UDP_BYTES_MIN = 512
 _NAME_BYTES_MAX, _LABEL_BYTES_MAX = 255, 63
@@ -61,6 +63,8 @@ class DnsQuery(NamedTuple):
     udp_bytes: int = 0
     """The datagram size that the client accepts; 0 if it does not use EDNS."""
     fault: Rcode = Rcode.NOERROR
+    options: bytes = b""
+    """The EDNS options to add to the response."""
 
 
 def read_query(packet: bytes) -> DnsQuery | None:
@@ -150,7 +154,10 @@ def response(
     flags = _RESPONSE | query.flags & (_OPCODE | _RECURSION_DESIRED) | rcode & 0xF
     if rcode in (Rcode.NOERROR, Rcode.NXDOMAIN):
         flags |= _AUTHORITATIVE
-    opt = b"\0" + _RECORD.pack(OPT, UDP_BYTES_MAX, rcode >> 4 << 24, 0) if query.udp_bytes else b""
+    opt = b""
+    if query.udp_bytes:
+        head = _RECORD.pack(OPT, UDP_BYTES_MAX, rcode >> 4 << 24, len(query.options))
+        opt = b"\0" + head + query.options
     room = TCP_BYTES_MAX if over_tcp else min(query.udp_bytes or _UDP_BYTES_MIN, UDP_BYTES_MAX)
     room -= _HEADER.size + len(query.question) + len(authority) + len(opt)
     sent, room = _fitting(answers, room)

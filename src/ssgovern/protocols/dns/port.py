@@ -13,17 +13,24 @@ import socket
 from collections import OrderedDict
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, asynccontextmanager
+from functools import partial
 from typing import Any, cast
 
-from ssgovern.protocols.dns.messages import DnsQuery, Rcode, read_query
+from ssgovern.protocols.dns.messages import STALE_ANSWER, DnsQuery, Rcode, read_query
 from ssgovern.protocols.dns.resolver import Resolver
 from ssgovern.protocols.dns.settings import DnsSettings
+from ssgovern.protocols.dns.silence import Silence
 from ssgovern.server.node.lifecycle import RunContext
+from ssgovern.server.service.fitness import Fitness
 from ssgovern.transport.listening import listen
 
 _WAITING_MAX = 1_024
 """How many queries may wait for a group to load. Further queries get SERVFAIL."""
 _WORKERS = 16
+_LATE_S = 0.1
+"""The delay of an answer that may be outdated, for resolvers that prefer their fastest server."""
+_LATE_MAX = 4_096
+"""How many answers may be delayed. Further ones are sent at once."""
 _CONNECTIONS_MAX = 512
 """The most TCP connections. At the limit, a new one evicts the one that has been idle longest."""
 _IDLE_S = 10.0
@@ -36,7 +43,9 @@ _Send = Callable[[bytes], None]
 class _Queries:
     """Answers each query at once if possible, and otherwise queues it for the workers."""
 
-    def __init__(self, resolver: Resolver) -> None:
+    def __init__(self, resolver: Resolver, fitness: Fitness, silence: Silence | None) -> None:
+        self._fitness, self._silence = fitness, silence
+        self._late = 0
         self._resolver = resolver
         self._waiting: asyncio.Queue[tuple[DnsQuery, bool, _Send]] = asyncio.Queue(_WAITING_MAX)
 
@@ -44,6 +53,10 @@ class _Queries:
         query = read_query(packet)
         if query is None:
             return
+        if self._fitness.may_miss_changes:
+            if self._silence is not None and self._silence.ignores(query, address):
+                return
+            query, send = query._replace(options=STALE_ANSWER), partial(self._send_late, send)
         found = self._resolver.answer_now(query, over_tcp=over_tcp, address=address)
         if found is not None:
             send(found)
@@ -51,6 +64,14 @@ class _Queries:
             send(self._resolver.failure(query, Rcode.SERVFAIL, over_tcp=over_tcp))
         else:
             self._waiting.put_nowait((query, over_tcp, send))
+
+    def _send_late(self, send: _Send, response: bytes) -> None:
+        def on_due() -> None:
+            self._late -= 1
+            send(response)
+
+        self._late += 1
+        asyncio.get_running_loop().call_later(_LATE_S if self._late <= _LATE_MAX else 0, on_due)
 
     async def work(self) -> None:
         while True:
@@ -135,7 +156,9 @@ async def run(node: RunContext[None, DnsSettings]) -> AsyncIterator[None]:
     context, settings = await node.protocol(), node.settings
     loop = asyncio.get_running_loop()
     resolver = Resolver(context, settings, node.config.section("consul").datacenter)
-    queries = _Queries(resolver)
+    fitness = context.backend.fitness
+    silence = Silence(fitness) if settings.silent_when_cut_off else None
+    queries = _Queries(resolver, fitness, silence)
     connections: OrderedDict[_DnsConnection, float] = OrderedDict()
     context.start(resolver.run(), "dns groups")
     context.start(_close_idle(connections), "dns connections")

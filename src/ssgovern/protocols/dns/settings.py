@@ -18,3 +18,6 @@ class DnsSettings(ProtocolSection):
     ttl_s: Annotated[
         int, Field(ge=0, le=3_600, description="how long resolvers may cache an answer")
     ] = 1
+    silent_when_cut_off: Annotated[
+        bool, Field(description="a node that is cut off answers only resolvers that repeat a query")
+    ] = False

@@ -38,6 +38,12 @@ from ssgovern.server.api.foreign.http import (
 _logger = logging.getLogger("ssgovern.spring_config")
 
 WATCH_PROPERTY = "config.client.watch"
+_ONLY_FIT = "/ss-govern/fit"
+"""A client lists each node with this path, and then again without it (ADR 96)."""
+_OUTDATED = (
+    "POSSIBLY OUTDATED: this node is cut off from its cluster. To prefer the other nodes, begin"
+    f" spring.cloud.config.uri with each node's address followed by {_ONLY_FIT}"
+)
 _CLIENTS_FAULTS = (400, 401, 403, 429)
 _ONLY_ENVIRONMENTS = (
     "this port serves /APPLICATION/PROFILES[/LABEL], optionally after /ns/NAMESPACE; for a whole"
@@ -67,10 +73,11 @@ class SpringConfigRoutes:
         router = Router()
         router.add("GET", "/actuator/health", self._health)
         for base in ("", "/ns/{namespace}"):
-            router.add("GET", base + "/{name}/{profiles}", self._environment)
-            router.add("GET", base + "/{name}/{profiles}/{label}", self._environment)
-            router.add("POST", base + "/ss-govern/watch", self._watch)
-        return Dialect(router, _rejection)
+            for path in (base, _ONLY_FIT + base):
+                router.add("GET", path + "/{name}/{profiles}", self._environment)
+                router.add("GET", path + "/{name}/{profiles}/{label}", self._environment)
+                router.add("POST", path + "/ss-govern/watch", self._watch)
+        return Dialect(router, _rejection, needs_fit_node=_needs_fit_node)
 
     async def _health(self, _request: Request) -> Response:
         is_down = bool(self._context.backend.not_ready())
@@ -106,7 +113,9 @@ class SpringConfigRoutes:
                 f" for {path['name']!r:.200}. Import that branch with `ss-govern config import"
                 " FOLDER -g LABEL`, or remove spring.cloud.config.label",
             )
-        return Response(200, json_bytes(_body(query, path["name"], label, found)), JSON)
+        # The client logs the state with each environment that it loads.
+        state = _OUTDATED if self._context.backend.fitness.may_miss_changes else None
+        return Response(200, json_bytes(_body(query, path["name"], label, found, state)), JSON)
 
     def _logged(self, request: Request, status: int, message: str) -> Response:
         self._warn_once(message)
@@ -127,6 +136,10 @@ class SpringConfigRoutes:
         return Response(200, json_bytes({"changed": changed}), JSON)
 
 
+def _needs_fit_node(request: Request) -> bool:
+    return request.raw_path.startswith(f"{_ONLY_FIT}/")
+
+
 def _warn(message: str) -> None:
     _logger.warning("a Spring Cloud Config client got no configuration: %s", message)
 
@@ -135,7 +148,9 @@ def _listed(text: str) -> list[str]:
     return [each.strip() for each in text.split(",") if each.strip()]
 
 
-def _body(query: EnvironmentQuery, name: str, label: str | None, found: Environment) -> object:
+def _body(
+    query: EnvironmentQuery, name: str, label: str | None, found: Environment, state: str | None
+) -> object:
     # A client ranks a source higher if its name contains `-PROFILE`, as `shop-prod` would.
     prefix = f"ss-govern:{query.namespace.replace('-', '_')}/"
     sources = {prefix + each: properties for each, properties in found.sources}
@@ -154,7 +169,7 @@ def _body(query: EnvironmentQuery, name: str, label: str | None, found: Environm
         "profiles": query.profiles,
         "label": label,
         "version": hashlib.sha256(watch.encode()).hexdigest()[:40],
-        "state": None,
+        "state": state,
         "propertySources": [{"name": each, "source": source} for each, source in sources.items()],
     }
 

@@ -25,6 +25,8 @@ class Fitness:
         """When the node became unfit."""
         self.is_alone = False
         """Whether the node is unfit, and reaches no majority to which it could pass requests."""
+        self.others_may_run = False
+        """Whether a majority may run without this node. Known only while the node is unfit."""
         self.listeners: dict[Callable[[], None], None] = {}
         """Called twice a second while clients are to be sent away. They must not raise."""
 
@@ -46,6 +48,11 @@ class Fitness:
     def sends_away(self) -> bool:
         """Whether the fault has lasted long enough to be worth the clients' reconnections."""
         return self.unfit_s * 1000.0 >= limits.UNFIT_PATIENCE_MS
+
+    @property
+    def may_miss_changes(self) -> bool:
+        """Whether other nodes may have newer data, which this node cannot get."""
+        return self.is_alone and self.others_may_run
 
     def error(self) -> UnavailableError:
         """Return the error that makes a client try another node."""

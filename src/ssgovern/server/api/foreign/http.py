@@ -34,7 +34,12 @@ from ssgovern.server.api.foreign.port_clients import PortClients, SeenClient
 from ssgovern.server.api.http.cancellation import ListenerLeft, Listeners
 from ssgovern.server.api.http.port.proxies import ProxySettings, is_of_browser, may_be_of_anybody
 from ssgovern.server.api.http.problems import STATUSES
-from ssgovern.server.api.http.request import OPENED_EXTENSION, TIME_EXTENSION, headers_of
+from ssgovern.server.api.http.request import (
+    CLOSE_EXTENSION,
+    OPENED_EXTENSION,
+    TIME_EXTENSION,
+    headers_of,
+)
 from ssgovern.server.service.access import Access
 from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.fitness import Dismissals, Fitness
@@ -317,6 +322,8 @@ class Dialect(NamedTuple):
     """
     retries_same_node: bool = False
     """Whether a client may repeat a failed poll at the same node before it tries another."""
+    needs_fit_node: Callable[[Request], bool] = lambda _request: False
+    """Whether an unfit node closes the connection, because the client has a fallback."""
 
 
 class ForeignApp:
@@ -360,6 +367,10 @@ class ForeignApp:
     def maybe_send_away(self, request: Request) -> None:
         """Raise UnavailableError if this node is unfit, and the client is due to try another."""
         fitness = self._dismissals.fitness
+        if fitness.sends_away and self._dialect.needs_fit_node(request):
+            # On Boot 2, Spring Cloud Config's client moves on only after a connection error.
+            request._scope["extensions"][CLOSE_EXTENSION]()
+            raise fitness.error()
         if fitness.reason and self._dialect.is_poll(request):
             client = request.address, request.headers.get("user-agent"), request.raw_path
             if self._dismissals.is_due(client, request._scope["extensions"][OPENED_EXTENSION]):

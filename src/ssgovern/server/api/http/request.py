@@ -40,6 +40,8 @@ EVENTS_MEDIA_TYPE = "text/event-stream"
 _PLAIN_TYPES = (int, float, bool, str)
 OPENED_EXTENSION = "ssgovern.opened"
 """The scope's extension with the loop time at which the connection was opened."""
+CLOSE_EXTENSION = "ssgovern.close"
+"""The scope's extension with the function that closes the connection without a response."""
 TIME_EXTENSION = "ssgovern.time"
 """The key in `scope["extensions"]` for the function that resets a request's timeout."""
 WHO = "ssgovern.who"

@@ -320,6 +320,9 @@ class ClusterMembership:
                 reached = {self.identity.node_id, *await self._witness.reached(voters)}
                 is_minority = 2 * len(reached.intersection(voters)) <= len(voters)
                 self._fitness.is_alone = is_minority and bool(self._fitness.reason)
+                others = (each for each in voters if each != self.identity.node_id)
+                running = sum(not self.links.is_refused(each) for each in others)
+                self._fitness.others_may_run = 2 * running > len(voters)
 
     async def leave(self) -> None:
         self._shards.stopping = True

@@ -40,7 +40,12 @@ from ssgovern.model.hosts import counted_as
 from ssgovern.server.api.http.port.connection_limits import ConnectionTable
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
-from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, OPENED_EXTENSION, TIME_EXTENSION
+from ssgovern.server.api.http.request import (
+    CLOSE_EXTENSION,
+    EVENTS_MEDIA_TYPE,
+    OPENED_EXTENSION,
+    TIME_EXTENSION,
+)
 from ssgovern.server.api.http.sse import not_now
 from ssgovern.transport.admission import PortGate
 from ssgovern.transport.descriptors import Descriptors
@@ -462,7 +467,11 @@ class HttpConnection(HttpToolsProtocol):
         was_idle = self._is_idle
         if was_idle:
             self._set_timeout(self._host.bounds.request_ms)
-        extensions = {TIME_EXTENSION: self._set_timeout, OPENED_EXTENSION: self._opened_s}
+        extensions = {
+            TIME_EXTENSION: self._set_timeout,
+            OPENED_EXTENSION: self._opened_s,
+            CLOSE_EXTENSION: self._close_unanswered,
+        }
         self.scope["extensions"] = extensions  # type: ignore[typeddict-item]
         super().on_headers_complete()
         if version == "1.0":
@@ -519,6 +528,10 @@ class HttpConnection(HttpToolsProtocol):
     def _is_idle(self) -> bool:
         """Whether no response is in progress."""
         return self.cycle is None or self.cycle.response_complete  # type: ignore[redundant-expr]
+
+    def _close_unanswered(self) -> None:
+        self._hang_up()
+        self.transport.close()
 
     def _hang_up(self) -> bool:
         """Signal a disconnect to the current request; return whether its response had started."""
