@@ -12,7 +12,7 @@ import shutil
 import signal
 import subprocess
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -71,6 +71,13 @@ class Database:
 @contextmanager
 def postgresql(*, durable: bool = False) -> Iterator[Database]:
     """Run PostgreSQL, with prepared transactions enabled; yield its database `postgres`."""
+    with crashing_postgresql(durable=durable) as (server, _):
+        yield server
+
+
+@contextmanager
+def crashing_postgresql(*, durable: bool = False) -> Iterator[tuple[Database, Callable[[], None]]]:
+    """Like `postgresql`, but also yield a function that kills the server and starts it again."""
     initdb = _program("initdb", "postgresql", *sorted(Path("/usr/lib/postgresql").glob("*/bin")))
     server = Database("postgresql", free_port(), "postgres", "postgres")
     with _directory() as (home, owner):
@@ -86,8 +93,8 @@ def postgresql(*, durable: bool = False) -> Iterator[Database]:
             *("-h", server.host, "-p", str(server.port), "--max_prepared_transactions=100"),
             f"--fsync={'on' if durable else 'off'}",
         ]
-        with _serving(server, [*owner, *command], home, signal.SIGQUIT):
-            yield server
+        with _serving(server, [*owner, *command], home, signal.SIGQUIT) as crash:
+            yield server, crash
 
 
 @contextmanager
@@ -139,13 +146,29 @@ def _directory() -> Iterator[tuple[Path, list[str]]]:
 @contextmanager
 def _serving(
     server: Database, command: list[Any], home: Path, stop: signal.Signals
-) -> Iterator[None]:
+) -> Iterator[Callable[[], None]]:
+    import psutil
     import psycopg
     import pymysql
 
     log = home / "server.log"
-    with log.open("wb") as output:
-        process = subprocess.Popen(command, stdout=output, stderr=output, cwd=home)
+
+    def start() -> subprocess.Popen[bytes]:
+        with log.open("ab") as output:
+            return subprocess.Popen(command, stdout=output, stderr=output, cwd=home)
+
+    def crash() -> None:
+        nonlocal process
+        # A stopped server starts no further child.
+        process.send_signal(signal.SIGSTOP)
+        children = psutil.Process(process.pid).children()
+        for child in children:
+            child.kill()
+        wait_until(lambda: all(each.status() == psutil.STATUS_ZOMBIE for each in children))
+        process.kill()
+        process.wait()
+        process = start()
+        wait_until(answers, log.read_text, seconds=120)
 
     def answers() -> bool:
         assert process.poll() is None, f"the server ended: {log.read_text()}"
@@ -154,9 +177,10 @@ def _serving(
         except (psycopg.OperationalError, pymysql.OperationalError):
             return False
 
+    process = start()
     try:
         wait_until(answers, log.read_text, seconds=120)
-        yield
+        yield crash
     finally:
         process.send_signal(stop)
         process.wait(EXIT_S_MAX)
