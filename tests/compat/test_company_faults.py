@@ -25,13 +25,14 @@ from company.rollouts import Rollouts
 from company.routing import Routing
 from company.site import MACHINE, CompanySite, Part
 from company.telemetry import Telemetry
+from company.transactions import Transactions
 from eight_faults import FAULT_S, OF_ONE_NODE, OUTAGES, Fault, enter_network
 from install_stock import BUILT
 
 pytestmark = pytest.mark.timeout(1800)
 
 WITH_APPLICATIONS = (Routing, Guards, Credentials, Configuration, Telemetry, Alarms, Rollouts)
-PARTS = (*WITH_APPLICATIONS, HttpApi)
+PARTS = (*WITH_APPLICATIONS, HttpApi, Transactions)
 _TOOLS = ("nft", "nginx", "curl", "redis-server", "prometheus", "prometheus-alertmanager")
 
 
@@ -85,6 +86,7 @@ def killed_collector(site: CompanySite, _repairs: ExitStack) -> None:
 def test_a_company_works_through_a_fault(company: Company, fault: Fault) -> None:
     """No call fails, rules hold, and changes arrive: during the fault if there is a majority."""
     site = company.site
+    site.next_fault = fault.__name__
     with site.only_node_1():
         company.do("prepare")
     site.fault = fault.__name__

@@ -13,11 +13,11 @@ from pathlib import Path
 import dns.resolver
 import httpx
 import pytest
+from eight_faults import enter_network
 from install_spring_config import BUILT
 from pages import ROOT
 from programs import ISOLATED, START_S_MAX, Program, is_listening
 from support.clusters import Cluster, is_whole
-from support.hosts import Hosts
 from support.processes import NodeProcess
 from support.waiting import wait_until
 
@@ -39,12 +39,7 @@ class Site:
     """Three nodes, of which the first gets the faults, and a machine for the clients."""
 
     def __init__(self, home: Path, stack: ExitStack, *flags: str) -> None:
-        self.home, self.stack, self.hosts = home, stack, Hosts(4)
-        if not os.access("/run", os.W_OK):
-            subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/run"], check=True)
-        stack.callback(self.hosts.remove)
-        assert not self.hosts.build()
-        stack.enter_context(self.hosts.on(4))
+        self.home, self.stack, self.hosts = home, stack, enter_network(stack, 4, 4)
         flags += (f"--access-admin-token-hash={_ADMIN.id}:{_ADMIN.hash.hex()}",)
         flags += (f"--cluster-secret={os.urandom(32).hex()}", "--dns-anonymous-roles=reader")
         for name, port in (("dns", 53), ("spring-config", 8888)):

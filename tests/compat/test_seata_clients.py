@@ -20,8 +20,6 @@ from support.clusters import Cluster, is_whole, until_status
 from support.databases import Database, mariadb, postgresql
 from support.waiting import wait_until
 
-import ssgovern
-from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.ids import shard_of_domain
 from ssgovern.wire.pb import transactions_pb2 as pb
@@ -107,18 +105,6 @@ class Site:
         found = asyncio.run(primary())
         wait_until(lambda: all(map(is_listening, PORTS.values())), seconds=START_S_MAX)
         return found
-
-    def until_replaced(self, number: int) -> None:
-        """Wait until the other nodes have taken over a node's shards."""
-
-        def is_replaced(status: ClusterStatus) -> bool:
-            return not any(each.node_id == number and each.primaries for each in status.nodes)
-
-        async def wait() -> None:
-            async with ssgovern.connect(self.cluster.except_for(number)) as registry:
-                await until_status(registry, is_replaced, START_S_MAX)
-
-        asyncio.run(wait())
 
 
 @pytest.fixture(scope="module")
@@ -257,12 +243,6 @@ def test_money_adds_up_while_nodes_and_banks_are_killed_and_paused(
         banks.running[name].kill()
         banks.start(name)
     banks.until_more()
-
-    paused = site.until_whole()
-    site.cluster.nodes[paused].send(signal.SIGSTOP)
-    site.until_replaced(paused)
-    site.cluster.nodes[paused].send(signal.SIGCONT)
-    banks.until_more(5)
 
     failed = len(banks.running["west"].printed("failed"))
     banks.running["east"].send(signal.SIGSTOP)

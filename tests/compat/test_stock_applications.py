@@ -23,9 +23,7 @@ from eight_faults import (
     WAIT_S_MAX,
     Fault,
     all_restart,
-    cut_off,
     enter_network,
-    large_packets,
 )
 from fault_table import report
 from install_stock import BUILT

@@ -108,6 +108,8 @@ class CompanySite:
         self.hosts, self.root, self.stack = hosts, root, stack
         self.fault = ""
         """The name of the latest fault."""
+        self.next_fault = ""
+        """During `prepare`, the name of the coming fault."""
         self.failures: list[str] = []
         """What the checks of `keep_checking` have found."""
         shutil.rmtree(LOGS, ignore_errors=True)

@@ -11,10 +11,11 @@ import re
 from collections import Counter
 from typing import Any
 
-from company.site import NODES, PROGRAMS, Part, expect
 from install_seata import BUILT
 from pages import ROOT
 from support.databases import Database, crashing_postgresql
+
+from company.site import NODES, PROGRAMS, Part, eventually, expect
 
 _KINDS = {"saga": "python", "tcc": "python", "message": "python", "at": "at", "xa": "xa"}
 """The prefix of each kind's databases."""
@@ -104,11 +105,18 @@ class Transactions(Part):
     def finish(self) -> None:
         self._idle.touch()
         self._until_each("idle")
-        expect(self._unfinished, [])
+        eventually(self._check_books)
+
+    def _check_books(self) -> None:
+        # An XA branch that its database does not know waits for an operator, and its caller threw.
+        left = {each["id"]: each["state"] for each in self._unfinished()}
+        for xid, state in left.items():
+            assert (state, ("unknown", xid) in self._told("xa")) == ("committing", True), xid
         assert self._server.run("select gid from pg_prepared_xacts") == []
         for kind, prefix in _KINDS.items():
             east, west = map(_booked, self._databases[prefix])
-            assert {transfer: -amount for transfer, amount in east.items()} == west, kind
+            for transfer in (east | west).keys() - left.keys():
+                assert east.get(transfer, 0) + west.get(transfer, 0) == 0, (kind, transfer)
             told = self._told(kind)
             for outcome, transfer in told:
                 right = "committed" if transfer in west else "undone"
