@@ -152,7 +152,7 @@ def test_dnsmasq_prefers_a_fit_node_by_default(tmp_path: Path, stack: ExitStack)
     assert answers() == {"10.0.0.2"}
     for number in (2, 3):
         site.cluster.nodes[number].kill()
-    site.until_resolved("dig +short orders.ssg @127.0.0.1", "10.0.0.1")
+    assert site.resolved("dig +short +tries=1 orders.ssg") == "10.0.0.1"
 
 
 def test_a_config_client_gets_the_newest_values_that_exist(
