@@ -20,7 +20,6 @@ _BOOT_3 = "-Dboot=3.5.16 -Dcloud=2025.0.0 -Dalibaba=2025.0.0.0 -Ddubbo=3.3.7"
 _BOOT_4 = "-Dboot=4.2.0 -Dcloud=2026.0.0"
 _SPRING = {
     "alibaba": (f"-Palibaba,nacos {_BOOT_3}", "common dubbo"),
-    "plain": (f"-Palibaba,nacos {_BOOT_3}", "common"),
     "boot2": (f"-Palibaba,nacos {_BOOT_2}", "common dubbo"),
     "starter": (f"-Palibaba,starter {_BOOT_3} -Dstarter={_STARTER}", "common dubbo"),
     "chain": (f"-Palibaba,starter {_BOOT_3} -Dstarter={_STARTER}", "chain"),

@@ -16,6 +16,7 @@ from contextlib import ExitStack
 import psutil
 import pytest
 from company.alarms import Alarms
+from company.alibaba import Alibaba
 from company.applications import start_applications
 from company.configuration import Configuration
 from company.credentials import Credentials
@@ -32,7 +33,7 @@ from install_stock import BUILT
 pytestmark = pytest.mark.timeout(1800)
 
 WITH_APPLICATIONS = (Routing, Guards, Credentials, Configuration, Telemetry, Alarms, Rollouts)
-PARTS = (*WITH_APPLICATIONS, HttpApi, Transactions)
+PARTS = (*WITH_APPLICATIONS, Alibaba, HttpApi, Transactions)
 _TOOLS = ("nft", "nginx", "curl", "redis-server", "prometheus", "prometheus-alertmanager")
 
 
@@ -53,7 +54,7 @@ class Company:
         def run(part: Part) -> None:
             for step in steps:
                 getattr(part, step)()
-            print(time.strftime("%T"), self.site.fault, type(part).__name__, "passed", *steps)
+            print(f"{time.strftime('%T')} {self.site.fault}: {type(part).__name__} passed {step}")
 
         with ThreadPoolExecutor(len(self.parts)) as threads:
             runs = [threads.submit(run, part) for part in self.parts]

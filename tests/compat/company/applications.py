@@ -15,21 +15,22 @@ PORTS = {"spring": 8001, "fastapi": 8002, "flask": 8003, "legacy": 8004}
 CALLERS = {**PORTS, "gateway": GATEWAY}
 ORDERS = {"v1": 9001, "v2": 9002, "v3": 9003, "gray": 9004}
 JAVA = "java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
-_CALLEES = ("orders", "ledger", "bank", "sms")
+_CALLEES = ("orders", "ledger", "bank", "sms", "maps")
 _CALLS = f"--calls {','.join(_CALLEES)},good,bad,stock,redis,api.pay.example"
 _NEEDS = f"{_CALLS} --uses config,secrets,telemetry --reads shop.properties,net.yaml,gross.yaml"
 
 
 def _start_gateway(site: CompanySite) -> None:
-    """Its entries are imported from the routes of a Spring Cloud Gateway."""
-    paths = {name: f"/{name}" for name in PORTS} | {name: f"/to/{name}" for name in _CALLEES}
+    """Its entries are imported from the routes of a Spring Cloud Gateway and of a Zuul."""
     routes = (
-        f"- {{id: {name}, uri: 'lb://{name}', predicates: ['Path={path}/**'],"
-        f" filters: [StripPrefix={path.count('/')}]}}\n"
-        for name, path in paths.items()
+        f"- {{id: {name}, uri: 'lb://{name}', predicates: [Path=/{name}/**],"
+        " filters: [StripPrefix=1]}\n"
+        for name in PORTS
     )
-    (site.root / "application.yml").write_text("".join(("spring.cloud.gateway.routes:\n", *routes)))
-    site.apply(site.run("rules import --from spring-cloud-gateway application.yml"))
+    spring = "".join(("spring.cloud.gateway.routes:\n", *routes))
+    zuul = "".join(f"zuul.routes.{name}: /to/{name}/**\n" for name in _CALLEES)
+    site.apply(site.imported("spring-cloud-gateway", spring))
+    site.apply(site.imported("zuul", zuul) + "part: zuul")
     site.start("gateway", f"sh {site.root}/cluster/gateway/start.sh")
 
 

@@ -5,11 +5,12 @@ from __future__ import annotations
 import json
 import time
 
+from eight_faults import WAIT_S_MAX
 from joserfc import jwt
 from joserfc.jwk import ECKey
 
 from company.applications import GATEWAY, status_of
-from company.site import Part, eventually
+from company.site import Part
 
 _ISSUER = "http://127.0.0.1:9021"
 _ENTRIES = f"""
@@ -30,7 +31,7 @@ def _token(key: ECKey, audience: str = "shop", lifetime_s: int = 86_400) -> str:
 
 
 class Credentials(Part):
-    """Each change replaces a consumer, whose key must then be refused for good."""
+    """Each change replaces a consumer, whose key is refused as soon as the command has ended."""
 
     def start(self) -> None:
         site, key = self.site, ECKey.generate_key()
@@ -65,8 +66,8 @@ class Credentials(Part):
     def change(self) -> None:
         old, number = self._key, len(self._revoked)
         self._key = self.site.run(f"consumers add partner-{number + 1}").strip()
-        self.site.run(f"consumers remove partner-{number}")
-        eventually(lambda: self._check_keys(self._key, old))
+        self.site.run(f"consumers remove partner-{number} --wait {WAIT_S_MAX}")
+        self._check_keys(self._key, old)
         self._revoked.append(old)
 
     def check_repaired(self) -> None:

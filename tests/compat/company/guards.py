@@ -3,8 +3,11 @@
 from __future__ import annotations
 
 import itertools
+import time
 from collections import Counter
 from functools import partial
+
+from stock_guards import assert_limit_acts
 
 from company.applications import CALLERS, ORDERS, PORTS, status_of
 from company.site import Part, eventually, expect, get
@@ -18,9 +21,14 @@ _RULES = (
     ("breaker", "ledger", _OPENS),
     ("breaker", "bank", f"level: service, {_OPENS}, answer: {{status: {_REFUSED}}}"),
     ("limit", "sms", f"{_PER_PAGE}, shared: true"),
+    ("limit", "maps", "at: caller, rate: 1000/s, shared: true, alone: closed"),
     ("limit", "api.pay.example", _PER_PAGE),
     ("limit", "redis", "rate: 1/s, answer: {status: 200, body: refused}"),
 )
+_SENTINEL = '[{"app": "spring", "resource": "/search", "grade": 1, "count": 1}]'
+_POLARIS = """[{"name": "search", "namespace": "default", "service": "fastapi", "type": "LOCAL",
+"method": {"type": "EXACT", "value": "/search"},
+"amounts": [{"maxAmount": 1, "validDuration": "1s"}]}]"""
 _SERVERS = f"""
 server {{ listen {_LEDGER[0]}; return 200 first; }}
 server {{ listen {_LEDGER[1]}; if ($uri = /bad) {{ return 500; }} return 200 second; }}
@@ -48,6 +56,15 @@ def _check_guarded(port: int) -> None:
     assert (200, "refused") in [get(port, "guarded") for _ in range(10)], port
 
 
+def _statuses_by_share(port: int) -> set[int]:
+    """Call for longer than a divided limit lasts without the nodes; return the last statuses."""
+    statuses = []
+    for _ in range(30):
+        statuses.append(status_of(port, "to/maps/1"))
+        time.sleep(0.05)
+    return set(statuses[-3:])
+
+
 class Guards(Part):
     """Each page has a quota of its own, so every check begins with a full one."""
 
@@ -58,7 +75,9 @@ class Guards(Part):
         for port in _LEDGER:
             site.register("ledger", port)
         site.register("bank", _LEDGER[1])
-        site.register("sms", _LEDGER[0])
+        for service in ("sms", "maps"):
+            site.register(service, _LEDGER[0])
+        site.apply(site.imported("sentinel", _SENTINEL), site.imported("polaris", _POLARIS))
         eventually(self.check_in_fault)
 
     def _admitted(self, service: str, *callers: str) -> list[int]:
@@ -74,11 +93,21 @@ class Guards(Part):
         """All callers share one quota again. A busy machine may answer some of them too late."""
         for first, second in itertools.pairwise([*CALLERS, "spring"]):
             expect(partial(self._admitted, "sms", first, second), [_QUOTA, 0])
+        for port in CALLERS.values():
+            expect(partial(_statuses_by_share, port), {200})
 
     def check_in_fault(self) -> None:
+        self._check_local_rules()
+        if self.site.fault == "all_restart":
+            for port in CALLERS.values():
+                expect(partial(_statuses_by_share, port), {429})
+
+    def _check_local_rules(self) -> None:
         for name, port in CALLERS.items():
             assert self._admitted("sms", name)[0] in range(1, _QUOTA + 1), name
             eventually(partial(_check_ejection, port))
+        for name in ("spring", "fastapi"):
+            assert_limit_acts(name, partial(status_of, PORTS[name]))
         for name in _WITH_LIBRARY:
             _check_breaker(PORTS[name])
         for name in ("spring", "flask"):
@@ -87,4 +116,4 @@ class Guards(Part):
 
     def check_repaired(self) -> None:
         self.change()
-        self.check_in_fault()
+        self._check_local_rules()

@@ -12,6 +12,7 @@ from company.site import HOST, NODES, Part, eventually, expect, get
 _PROXY, _PROMETHEUS = "127.0.0.1:9041", 9090
 _API = f"http://{_PROXY}/api/v1/namespaces/default"
 _INSTANCE, _ITEM = "services/default/script/instances/one", "config/default/script.txt"
+_FIELDS = json.dumps({"host": HOST, "port": _PROMETHEUS})
 _SERVERS = """
 upstream nodes { %s }
 server {
@@ -43,8 +44,7 @@ class HttpApi(Part):
         rights = "--grant 'default default/script.txt config-read,config-publish'"
         self._token, self._version = site.grant("script", rights), 1
         assert self._curl(_ITEM, "-XPUT", "--json", '{"content": "1"}')[0] in (200, 201)
-        fields = json.dumps({"host": HOST, "port": _PROMETHEUS})
-        self._lease = json.loads(self._curl(_INSTANCE, "-XPUT", "--json", fields)[1])["lease"]
+        self._lease = json.loads(self._curl(_INSTANCE, "-XPUT", "--json", _FIELDS)[1])["lease"]
         site.keep_checking(self._renew, 3)
         self._start_prometheus()
 
@@ -83,8 +83,11 @@ class HttpApi(Part):
         return int(status), body
 
     def _renew(self) -> int:
-        """A fault may fail a renewal, but must not end the lease."""
-        status, body = self._curl(f"{_INSTANCE}/lease", "-XPUT", f"-HLease: {self._lease['token']}")
+        """A fault may fail a renewal, but only a restore may end the lease."""
+        options = "-XPUT", f"-HLease: {self._lease['token']}"
+        status, body = self._curl(f"{_INSTANCE}/lease", *options)
+        if status == 404 and self.site.fault == "restore":
+            status, body = self._curl(_INSTANCE, *options, "--json", _FIELDS)
         assert status not in range(400, 500), body
         return status
 
@@ -107,6 +110,7 @@ class HttpApi(Part):
 
         def check() -> None:
             assert _prometheus("ssgovern_collector_up == 1")
+            assert _prometheus('up{service="script"} == 1')
             series = _prometheus('up{service="script"}[2h]')
             assert len(series) == 1, series
             times = [at_s for at_s, _ in series[0]["values"]]

@@ -80,8 +80,7 @@ class Routing(Part):
     def change(self) -> None:
         self._changes += 1
         self._canary = "v3" if self._canary == "v2" else "v2"
-        (self.site.root / "istio.yaml").write_text(_ISTIO % self._canary)
-        imported = self.site.run("rules import --from istio istio.yaml")
+        imported = self.site.imported("istio", _ISTIO % self._canary)
         self.site.apply(imported, _CANARY % self._canary, _LANE % self._changes)
         for way in _WAYS:
             eventually(partial(self._check_canary, *way))

@@ -38,7 +38,9 @@ MACHINE, HOST = 4, "10.99.0.4"
 NODES = ("10.99.0.1", "10.99.0.2", "10.99.0.3")
 LOGS = INSTALLED / "logs/company"
 PROGRAMS = Path(__file__).parent / "programs"
-_INIT = "--collector --gateway --ports nacos,skywalking,seata --seata-networks 10.99.0.0/24"
+_INIT = (
+    f"--collector --gateway --ports nacos,spring-config,skywalking,seata --seata-networks {HOST}"
+)
 _NGINX = """\
 daemon off; pid nginx.pid; error_log stderr; events {}
 http {
@@ -196,6 +198,11 @@ class CompanySite:
 
     def apply(self, *documents: str) -> None:
         self.run("rules apply -", "\n---\n".join(documents))
+
+    def imported(self, product: str, settings: str) -> str:
+        """Return our rules for another product's settings."""
+        (self.root / f"{product}.yaml").write_text(settings)
+        return self.run(f"rules import --from {product} {product}.yaml")
 
     def grant(self, service: str, options: str = "") -> str:
         """Return a token with the least rights of a service."""

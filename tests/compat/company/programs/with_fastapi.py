@@ -56,6 +56,11 @@ async def fail(mark: str) -> Response:
     return Response(status_code=500)
 
 
+@app.get("/search")
+async def search() -> str:
+    return "found"
+
+
 @app.get("/broken")
 async def broken() -> Response:
     return Response(status_code=500)

@@ -1,0 +1,84 @@
+"""Spring Cloud Alibaba and Dubbo, with the manual's options for TLS, under a canary."""
+
+from __future__ import annotations
+
+import shlex
+
+from install_stock import BUILT
+
+from company.applications import JAVA
+from company.site import NODES, Part, expect, get
+
+_PORTS = {"v1": 8021, "v2": 8022}
+_TLS = "-Dnacos.remote.client.rpc.tls"
+_NEEDS = "--uses config,dubbo --provides com.shop --consumes com.shop"
+_ROUTES = (
+    ("{to: {version: v2}}", ("v2",)),
+    ("{to: {version: v1}}", ("v1",)),
+    ("{split: [{to: {version: v1}, weight: 1}, {to: {version: v2}, weight: 1}]}", ("v1", "v2")),
+)
+
+
+def _check_calls() -> None:
+    for page in ("call", "dubbo"):
+        status, body = get(_PORTS["v1"], page)
+        assert body in _PORTS, (page, status, body)
+
+
+def _providers() -> tuple[str, ...]:
+    return tuple(sorted({get(_PORTS["v1"], "dubbo")[1] for _ in range(30)}))
+
+
+class Alibaba(Part):
+    """Two versions call each other. Each change gives them another title and another route."""
+
+    _changes = 0
+
+    def start(self) -> None:
+        site, (first, *others) = self.site, (f"{each}:8848" for each in NODES)
+        self._publish()
+        login = {"spas_accessKey": site.grant("alibaba", _NEEDS), "spas_secretKey": "unused"}
+        for version, port in _PORTS.items():
+            name = f"alibaba-{version}"
+            options = (
+                *(
+                    f"{_TLS}.enable=true",
+                    f"{_TLS}.trustAll=false",
+                    f"-Duser.home={site.home(name)}",
+                ),
+                f"{_TLS}.trustCollectionChainPath=file:{site.ca}",
+                *("-cp", f"{BUILT}/alibaba/classes:{BUILT}/alibaba/lib/*", "com.shop.Shop"),
+                *(f"--server.port={port}", "--spring.application.name=alibaba"),
+                f"--spring.cloud.nacos.server-addr={first},{','.join(others)}",
+                f"--dubbo.registry.address=nacos://{first}?backup={','.join(others)}",
+                f"--dubbo.protocol.port={20_000 + port}",
+                *("--spring.config.import=nacos:alibaba.properties", "--seata.enabled=false"),
+            )
+            own = {"HOST": version, "DUBBO_LABELS": f"application.version={version}"}
+            site.start(name, f"{JAVA} {shlex.join(options)}", **login, **own)
+        self._until_title()
+        expect(_providers, _ROUTES[0][1])
+        site.keep_checking(_check_calls)
+
+    def _publish(self) -> None:
+        route, self._versions = _ROUTES[self._changes % len(_ROUTES)]
+        self.site.registry.configuration.publish("alibaba.properties", f"title={self._changes}")
+        self.site.apply(f"{{kind: route, service: alibaba, rules: [{route}]}}")
+
+    def _until_title(self) -> None:
+        wanted = {(200, str(self._changes))}
+        expect(lambda: {get(port, "title") for port in _PORTS.values()}, wanted)
+
+    def change(self) -> None:
+        self._changes += 1
+        self._publish()
+        self._until_title()
+        expect(_providers, self._versions)
+
+    prepare = change
+
+    def check_in_fault(self) -> None:
+        providers = _providers()
+        assert providers == self._versions, providers
+
+    check_repaired = check_in_fault
