@@ -16,6 +16,7 @@ import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.support.RootBeanDefinition;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.cloud.context.properties.ConfigurationPropertiesRebinder;
 import org.springframework.core.MethodParameter;
 import org.springframework.core.convert.TypeDescriptor;
 import org.springframework.core.env.Environment;
@@ -26,6 +27,19 @@ import org.springframework.validation.annotation.Validated;
 /** The places at which beans get properties. Finding them creates no bean. */
 final class Bindings {
   static final String REFRESH_SCOPE = "refresh";
+  static final String SKIPPED = "spring.cloud.refresh.never-refreshable";
+
+  /**
+   * From Spring Cloud Commons 5.0.2, a refresh first gives every bean its constructor's values, and
+   * so drops what its {@code @Bean} method has set.
+   */
+  private static final boolean SPRING_RESETS =
+      Stream.of(ConfigurationPropertiesRebinder.class.getDeclaredMethods())
+          .anyMatch(each -> each.getName().equals("resetBeanToDefaults"));
+
+  /** After a reset, each route of a gateway's discovery locator would match every request. */
+  private static final String LOCATOR =
+      "org.springframework.cloud.gateway.discovery.DiscoveryLocatorProperties";
 
   /** A bean with {@code @ConfigurationProperties}. */
   static final class Prefixed {
@@ -67,9 +81,7 @@ final class Bindings {
   final List<Injected> injected = new ArrayList<>();
 
   Bindings(ConfigurableListableBeanFactory beans, Environment environment) {
-    String skipped = "spring.cloud.refresh.never-refreshable";
-    List<String> never =
-        Arrays.asList(environment.getProperty(skipped, Defaults.HIKARI).split(","));
+    List<String> never = Arrays.asList(neverRefreshed(environment).split(","));
     for (String name : beans.getBeanDefinitionNames()) {
       BeanDefinition definition = beans.getMergedBeanDefinition(name);
       if (definition.isAbstract()
@@ -103,6 +115,18 @@ final class Bindings {
         injected.add(new Injected(name, each, definition.isSingleton() || isKept));
       }
     }
+  }
+
+  private static String neverRefreshed(Environment environment) {
+    return environment.getProperty(SKIPPED, Defaults.HIKARI) + (SPRING_RESETS ? "," + LOCATOR : "");
+  }
+
+  /** Returns the beans and classes that Spring must leave alone in one refresh. */
+  String skippedIn(Change change) {
+    return prefixed.stream()
+        .filter(each -> SPRING_RESETS && each.hasFactory && !change.touches(each.prefix))
+        .map(each -> "," + each.name)
+        .reduce(neverRefreshed(change.after), String::concat);
   }
 
   /** Returns the name by which other beans know a bean, which may be that of its proxy. */

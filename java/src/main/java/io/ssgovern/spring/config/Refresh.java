@@ -3,6 +3,7 @@ package io.ssgovern.spring.config;
 import io.ssgovern.spring.gateways.GatewayRoutes;
 import java.util.ArrayList;
 import java.util.Collection;
+import java.util.Collections;
 import java.util.Comparator;
 import java.util.HashSet;
 import java.util.LinkedHashMap;
@@ -28,6 +29,7 @@ import org.springframework.cloud.context.refresh.ContextRefresher;
 import org.springframework.cloud.context.scope.refresh.RefreshScope;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.env.ConfigurableEnvironment;
+import org.springframework.core.env.MapPropertySource;
 
 /**
  * Gives new versions of the items to the beans.
@@ -162,7 +164,7 @@ final class Refresh {
     imports.use(items, environment);
     bindings.prefixed.forEach(each -> removals.apply(each, change));
     setLevels(change);
-    context.publishEvent(new EnvironmentChangeEvent(context, change.keys));
+    rebind(change);
     context.getBean(RefreshScope.class).refreshAll();
     // Spring would create these beans at their next use, and fail a request.
     for (String name : beans.getBeanDefinitionNames()) {
@@ -174,6 +176,17 @@ final class Refresh {
     String problem = routes == null ? "" : routes.problem();
     if (!problem.isEmpty()) {
       throw new UnusableException(problem);
+    }
+  }
+
+  private void rebind(Change change) {
+    String key = Bindings.SKIPPED;
+    Map<String, Object> skipped = Collections.singletonMap(key, bindings.skippedIn(change));
+    environment.getPropertySources().addFirst(new MapPropertySource(key, skipped));
+    try {
+      context.publishEvent(new EnvironmentChangeEvent(context, change.keys));
+    } finally {
+      environment.getPropertySources().remove(key);
     }
   }
 
