@@ -16,6 +16,8 @@ from ssgovern.sdk.client.connecting.tls import Tls
 _NAME = re.compile(r"(?=.{1,253}\Z)[a-z0-9]+(?:(?:-+|\.)[a-z0-9]+)*")
 _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----")
 _MOUNT = "/etc/ss-govern"
+_CACHE = "/var/cache/ss-govern"
+"""A volume, so that a container that restarts while the nodes are down still has its cache."""
 
 
 class PodSecret(NamedTuple):
@@ -43,6 +45,7 @@ class PodSecret(NamedTuple):
             variables["SS_GOVERN_TLS_CA"] = f"{_MOUNT}/ca.crt"
         elif target.tls:
             variables["SS_GOVERN_TLS"] = "1"
+        variables["SS_GOVERN_CACHE_DIR"] = _CACHE
         return cls(name, files, variables, target.namespace)
 
     def manifest(self, token: str) -> dict[str, object]:
@@ -66,7 +69,13 @@ class PodSecret(NamedTuple):
             "# Add to the container. The pod must be able to reach these addresses:",
             "env:",
             *(f"  - {{name: {k}, value: {json.dumps(v)}}}" for k, v in self.variables.items()),
-            f"volumeMounts: [{{name: ss-govern, mountPath: {_MOUNT}}}]",
+            (
+                f"volumeMounts: [{{name: ss-govern, mountPath: {_MOUNT}}},"
+                f" {{name: ss-govern-cache, mountPath: {_CACHE}}}]"
+            ),
             "# Add to the pod:",
-            f'volumes: [{{name: ss-govern, secret: {{secretName: "{self.name}"}}}}]',
+            (
+                f'volumes: [{{name: ss-govern, secret: {{secretName: "{self.name}"}}}},'
+                " {name: ss-govern-cache, emptyDir: {}}]"
+            ),
         ]

@@ -90,7 +90,7 @@ public class SsGovernAutoConfiguration {
   @Bean
   Follower ssGovernFollower(SsGovernProperties settings, Environment environment, Nodes nodes) {
     String service = Settings.or(settings.service(), environment, "spring.application.name");
-    String home = System.getProperty("user.home") + "/.cache/ss-govern/spring";
+    String home = DiskCache.defaultRoot(environment);
     Set<String> servers = new TreeSet<>(new Servers(settings, environment).names);
     List<Object> scope =
         new ArrayList<>(Arrays.asList(servers, settings.namespace(), settings.group(), service));

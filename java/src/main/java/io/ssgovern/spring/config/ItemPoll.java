@@ -62,7 +62,7 @@ final class ItemPoll {
     program.put("aliases", Arrays.asList(service, process.replaceFirst(".*@", "")));
     program.put("name", (service.isEmpty() ? "spring" : service) + " (Spring, " + process + ")");
     host = Facts.present(settings.host() == null ? chosenHost(environment) : settings.host());
-    String home = System.getProperty("user.home") + "/.cache/ss-govern/spring";
+    String home = DiskCache.defaultRoot(environment);
     // Not the labels: a new version must start during an outage too.
     Object scope = Arrays.asList("config", new TreeSet<>(servers.names), namespace, group, service);
     cache =

@@ -12,6 +12,7 @@ import java.util.UUID;
 import java.util.function.Function;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.core.env.Environment;
 
 /**
  * Keeps the last answers of the nodes, for a process that starts while no node answers.
@@ -28,6 +29,13 @@ public final class DiskCache {
   /** An empty root turns the cache off. Files are shared only by processes of the same scope. */
   public DiskCache(String root, String scope) {
     directory = root.isEmpty() ? null : Paths.get(root).resolve(digest(scope));
+  }
+
+  /** Returns the root for an application that does not set {@code ssgovern.cache-dir}. */
+  public static String defaultRoot(Environment environment) {
+    String shared = environment.getProperty("SS_GOVERN_CACHE_DIR", "").trim();
+    String home = System.getProperty("user.home") + "/.cache/ss-govern";
+    return "off".equalsIgnoreCase(shared) ? "" : (shared.isEmpty() ? home : shared) + "/spring";
   }
 
   /** Returns null if nothing usable is stored. */

@@ -1,6 +1,7 @@
 package io.ssgovern.spring.registry;
 
 import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.SsGovernProperties.Mode;
 import io.ssgovern.spring.balancer.Endpoint;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
@@ -22,6 +23,9 @@ import java.util.concurrent.ScheduledFuture;
 import java.util.concurrent.TimeUnit;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.boot.availability.AvailabilityChangeEvent;
+import org.springframework.boot.availability.AvailabilityState;
+import org.springframework.boot.availability.ReadinessState;
 import org.springframework.boot.context.event.ApplicationReadyEvent;
 import org.springframework.cloud.client.discovery.event.InstancePreRegisteredEvent;
 import org.springframework.cloud.client.discovery.event.InstanceRegisteredEvent;
@@ -74,6 +78,8 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
 
   private volatile boolean isWanted;
   private volatile boolean wasRegistered;
+  private volatile String status = "up";
+  private String sentStatus;
   private boolean isRegistered;
   private boolean isDrainChecked;
   private Class<?> failure;
@@ -109,6 +115,15 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       start(context.getEnvironment());
     } else if (event instanceof ContextClosedEvent && event.getSource() == context) {
       stop();
+    } else if (event instanceof AvailabilityChangeEvent && settings.mode() == Mode.FULL) {
+      follow(((AvailabilityChangeEvent<?>) event).getState());
+    }
+  }
+
+  /** The next renewal sends the status, so that the application's thread never waits for a node. */
+  private void follow(AvailabilityState state) {
+    if (state instanceof ReadinessState) {
+      status = state == ReadinessState.ACCEPTING_TRAFFIC ? "up" : "down";
     }
   }
 
@@ -182,7 +197,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   private synchronized void keep(boolean isFirst) {
     long pauseMs = settings.ttl().toMillis() / 3;
     try {
-      if (!(isRegistered && renew()) && isWanted) {
+      if (!(isRegistered && renew() && status.equals(sentStatus)) && isWanted) {
         register();
       }
       if (isRegistered && !isDrainChecked) {
@@ -228,6 +243,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
 
   private void register() throws IOException {
     Map<String, Object> body = Json.object("host", instance.findHost(), "port", instance.getPort());
+    body.put("status", status);
     body.put("weight", settings.weight());
     body.put("zone", follower.caller.labels.getOrDefault("zone", ""));
     body.put("version", follower.caller.labels.getOrDefault("version", ""));
@@ -239,10 +255,14 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     registeredId = instance.getInstanceId();
     follower.features.addIfFull("serves:" + instance.findHost() + ":" + instance.getPort());
     path = instances + Facts.quote(registeredId, "");
+    // If the response is lost, the nodes may have either status.
+    sentStatus = null;
     nodes.send("PUT", path, body, lease, Duration.ZERO);
+    sentStatus = (String) body.get("status");
     isRegistered = true;
     wasRegistered = true;
     String place = " in namespace " + settings.namespace() + ", group " + settings.group();
+    place += "up".equals(sentStatus) ? "" : "; it gets no calls while it refuses traffic";
     LOG.info("registered " + instance.getServiceId() + " at " + instance.getInstanceId() + place);
   }
 

@@ -7,6 +7,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.ssgovern.spring.Fixture;
 import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.DiskCache;
 import io.ssgovern.spring.settings.Leftovers;
 import io.ssgovern.spring.settings.Libraries;
 import io.ssgovern.spring.settings.Slips;
@@ -19,6 +20,8 @@ import java.util.concurrent.atomic.AtomicInteger;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.boot.availability.AvailabilityChangeEvent;
+import org.springframework.boot.availability.ReadinessState;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
 import org.springframework.cloud.client.discovery.event.HeartbeatEvent;
 import org.springframework.cloud.client.discovery.event.InstancePreRegisteredEvent;
@@ -131,6 +134,24 @@ class ApplicationTest extends Fixture {
     registry.setStatus(own, "up");
     assertEquals(1, sent("PUT 127.0.0.1:80").size());
     assertThrows(IllegalArgumentException.class, () -> registry.setStatus(own, "asleep"));
+  }
+
+  /** Regression: a pod that Kubernetes showed as not ready kept getting calls. */
+  @Test
+  void instanceIsDownWhileTheApplicationRefusesTraffic() throws InterruptedException {
+    start("ssgovern.mode", "full", "ssgovern.port", 80, "ssgovern.ttl", "2s");
+    AvailabilityChangeEvent.publish(context, ReadinessState.REFUSING_TRAFFIC);
+    waitUntil(() -> sent("PUT 127.0.0.1:80").toString().contains("\"down\""));
+    requests.clear();
+    AvailabilityChangeEvent.publish(context, ReadinessState.ACCEPTING_TRAFFIC);
+    waitUntil(() -> sent("PUT 127.0.0.1:80").toString().contains("\"up\""));
+  }
+
+  @ParameterizedTest
+  @CsvSource({"/cache,/cache/spring", "OFF,''"})
+  void cacheFollowsTheVariableOfTheSdk(String variable, String root) {
+    start("SS_GOVERN_CACHE_DIR", variable);
+    assertEquals(root, DiskCache.defaultRoot(context.getEnvironment()));
   }
 
   @Test
