@@ -221,6 +221,11 @@ def print_error(error: SsGovernError, *, as_json: bool) -> None:
     if error.code is ErrorCode.DISK_FULL and "path" in error.fields:
         # The full disk is this machine's, and the message names it.
         next_step = ""
+    if "unreached_node" in error.fields:
+        next_step = (
+            "check `ss-govern cluster status`. The command must reach every node directly,"
+            " so one forwarded port is not enough; in Kubernetes, run it with `kubectl exec`"
+        )
     if error.code is ErrorCode.UNAVAILABLE and error.retry is Retry.NEVER:
         # Suggest no next step: a node answered, and its message names the real cause.
         next_step = ""

@@ -12,7 +12,7 @@ from click.testing import CliRunner, Result
 
 from ssgovern.cli.app import _commands, app, print_error
 from ssgovern.cli.unknown_command import MEANINGS
-from ssgovern.errors import OverloadedError
+from ssgovern.errors import OverloadedError, UnavailableError
 
 WITH_EXAMPLES = [name for name in _commands() if name not in ("wal", "bench")]
 
@@ -118,6 +118,14 @@ def test_a_hint_follows_the_message(capsys: pytest.CaptureFixture[str]) -> None:
     assert capsys.readouterr().err == (
         "Error: the queue is full; the node is busy; try again in a moment.\n"
     )
+
+
+def test_an_unreached_member_does_not_ask_for_a_new_node(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    """Regression: behind `kubectl port-forward`, the hint was to start a server."""
+    print_error(UnavailableError("node 3: no such name", unreached_node=3), as_json=False)
+    assert "one forwarded port is not enough" in capsys.readouterr().err
 
 
 def test_an_empty_directory_has_no_log(tmp_path: Path) -> None:

@@ -383,7 +383,7 @@ class ClientSession:
                 self._nodes.want_map()
             node = target or NOBODY
             if not await self._wait_for(node, deadline):
-                raise UnavailableError(self._unavailable_reason(key, node))
+                raise self._unavailable(key, node)
 
     async def _reach_node(self, node: NodeId, deadline: float) -> NodeLink:
         if not node:
@@ -398,7 +398,7 @@ class ClientSession:
             if map_changed is not self._nodes.map_changed:
                 raise ConnectionLostError(f"node {node}: {link.reason}", sent=False)
             if not await self._wait_for(node, deadline):
-                raise UnavailableError(self._unavailable_reason(None, node))
+                raise self._unavailable(None, node)
 
     def _check_open(self) -> None:
         self.check_started()
@@ -409,7 +409,7 @@ class ClientSession:
             if self._nodes.is_refused:
                 raise UnauthenticatedError(self._nodes.refusal)
             if self._nodes.is_wrong_protocol:
-                raise UnavailableError(self._unavailable_reason(None, NOBODY))
+                raise self._unavailable(None, NOBODY)
 
     async def _wait_for(self, node: NodeId, deadline: float) -> bool:
         """Start connecting to a node, and wait for any change of connections or the map.
@@ -431,6 +431,12 @@ class ClientSession:
             if link is not None:
                 link.waiting -= 1
         return True
+
+    def _unavailable(self, key: ServiceKey | None, node: NodeId) -> UnavailableError:
+        reason = self._unavailable_reason(key, node)
+        if node and not self.map.is_single:
+            return UnavailableError(reason, unreached_node=node)
+        return UnavailableError(reason)
 
     def _unavailable_reason(self, key: ServiceKey | None, node: NodeId) -> str:
         if node and not self.map.is_single:
