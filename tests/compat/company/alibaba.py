@@ -11,10 +11,11 @@ from company.site import NODES, Part, expect, get
 
 _PORTS = {"v1": 8021, "v2": 8022}
 _TLS = "-Dnacos.remote.client.rpc.tls"
-_NEEDS = "--uses config,dubbo --provides com.shop --consumes com.shop"
+_NEEDS = "-g shop --uses config,dubbo --provides com.shop --consumes com.shop"
 _ROUTES = (
     ("{to: {version: v2}}", ("v2",)),
     ("{to: {version: v1}}", ("v1",)),
+    # Regression: with such small weights, Dubbo gave the last side no call.
     ("{split: [{to: {version: v1}, weight: 1}, {to: {version: v2}, weight: 1}]}", ("v1", "v2")),
 )
 
@@ -52,7 +53,11 @@ class Alibaba(Part):
                 f"--spring.cloud.nacos.server-addr={first},{','.join(others)}",
                 f"--dubbo.registry.address=nacos://{first}?backup={','.join(others)}",
                 f"--dubbo.protocol.port={20_000 + port}",
-                *("--spring.config.import=nacos:alibaba.properties", "--seata.enabled=false"),
+                *(
+                    "--spring.config.import=nacos:alibaba.properties?group=shop",
+                    "--spring.cloud.nacos.discovery.group=shop",
+                    "--seata.enabled=false",
+                ),
             )
             own = {"HOST": version, "DUBBO_LABELS": f"application.version={version}"}
             site.start(name, f"{JAVA} {shlex.join(options)}", **login, **own)
@@ -62,7 +67,9 @@ class Alibaba(Part):
 
     def _publish(self) -> None:
         route, self._versions = _ROUTES[self._changes % len(_ROUTES)]
-        self.site.registry.configuration.publish("alibaba.properties", f"title={self._changes}")
+        self.site.registry.configuration.publish(
+            "alibaba.properties", f"title={self._changes}", group="shop"
+        )
         self.site.apply(f"{{kind: route, service: alibaba, rules: [{route}]}}")
 
     def _until_title(self) -> None:

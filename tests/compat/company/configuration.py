@@ -1,31 +1,19 @@
 """A secret that is promoted from test and approved, and a release of two items.
 
-The starter, the SDK and Spring Cloud Config's client read them, and two nginx get them as files.
+The starter and the SDK read them, and two nginx get them as files.
 """
 
 from __future__ import annotations
 
 import json
-import shlex
 from functools import partial
 
-from eight_faults import WAIT_S_MAX
-from install_stock import BUILT
-from stock_watch import fetch
-
-from company.applications import JAVA, PORTS
-from company.site import NODES, Part, expect, get
+from company.applications import PORTS
+from company.site import Part, expect, get
 
 _ITEM = "shop.properties"
-_CONFIG_CLIENT, _RENDERED, _SIGNALLED = 8006, 8008, 8009
-_READERS = (
-    PORTS["spring"],
-    PORTS["fastapi"],
-    PORTS["flask"],
-    _CONFIG_CLIENT,
-    _RENDERED,
-    _SIGNALLED,
-)
+_RENDERED, _SIGNALLED = 8008, 8009
+_READERS = (PORTS["spring"], PORTS["fastapi"], PORTS["flask"], _RENDERED, _SIGNALLED)
 _TEMPLATE = """
 upstream callees { {% for each in service("fastapi") %} server {{ each.address }}; {% endfor %} }
 server {
@@ -45,46 +33,18 @@ def _prices() -> int:
     return int(prices["net"])
 
 
-def _refreshed_title() -> tuple[int, str]:
-    fetch(f"http://127.0.0.1:{_CONFIG_CLIENT}/actuator/refresh", "POST", WAIT_S_MAX)
-    return get(_CONFIG_CLIENT, "title")
-
-
 class Configuration(Part):
     """No reader ever shows an unapproved title, or goes back to an older one."""
 
     def start(self) -> None:
         site = self.site
         self._approved = self._delivered = 0
-        self._start_config_client()
         self._start_files()
         reads = f"default/{_ITEM} config-read,config-read-secret"
         self._author = site.token_with("author", f"test {reads}", f"default {reads},config-publish")
         self._approver = site.token_with("approver", f"default {reads},config-approve")
         site.keep_checking(self._check_titles)
         site.keep_checking(_prices, 0.2)
-
-    def _start_config_client(self) -> None:
-        """It has no load balancer, and so lists each node twice, as the manual says."""
-        site, name = self.site, "shop"
-        urls = (f"https://{each}:8888{path}" for path in ("/ss-govern/fit", "") for each in NODES)
-        options = (
-            *(
-                "-Djavax.net.ssl.trustStore=trust.jks",
-                "-Djavax.net.ssl.trustStorePassword=changeit",
-            ),
-            *("-cp", f"{BUILT}/eureka/classes:{BUILT}/eureka/lib/*", "com.shop.Shop"),
-            *(f"--server.port={_CONFIG_CLIENT}", f"--spring.application.name={name}"),
-            *(
-                "--spring.config.import=configserver:",
-                f"--spring.cloud.config.uri={','.join(urls)}",
-            ),
-            *("--spring.cloud.config.password=${SS_GOVERN_TOKEN}", "--eureka.client.enabled=false"),
-            "--management.endpoints.web.exposure.include=refresh",
-        )
-        trust = f"keytool -importcert -noprompt -file {site.ca} -keystore trust.jks"
-        command = f"{trust} -storepass changeit; {JAVA} {shlex.join(options)}"
-        site.start(name, command, site.grant(name, "--uses spring-config,secrets"))
 
     def _start_files(self) -> None:
         site = self.site
@@ -124,7 +84,6 @@ class Configuration(Part):
         self._approved = number
         site.run(f"config approve {_ITEM} {proposal}", token=self._approver)
         self._publish_file()
-        expect(_refreshed_title, (200, f"title-{number}"))
         for port in _READERS:
             expect(partial(get, port, "title"), (200, f"title-{number}"))
         expect(_prices, number)

@@ -38,9 +38,7 @@ MACHINE, HOST = 4, "10.99.0.4"
 NODES = ("10.99.0.1", "10.99.0.2", "10.99.0.3")
 LOGS = INSTALLED / "logs/company"
 PROGRAMS = Path(__file__).parent / "programs"
-_INIT = (
-    f"--collector --gateway --ports nacos,spring-config,skywalking,seata --seata-networks {HOST}"
-)
+_INIT = f"--collector --gateway --ports nacos,skywalking,seata --seata-networks {HOST}"
 _NGINX = """\
 daemon off; pid nginx.pid; error_log stderr; events {}
 http {

@@ -61,6 +61,8 @@ It drops `consumer.` and `provider.`, and treats `attachments` and `arguments` a
 _OWN_PARAMETERS = re.compile(
     "address|application|group|host|interface|methods?|path|port|protocol|side|timeout|weight"
 )
+_WEIGHT_SUM = 1_000_000
+"""Dubbo 3.3 moves one unit of weight from the last side to the first, so 9 to 1 acts as 10 to 0."""
 _BALANCERS = {
     "least-loaded": "leastactive",
     "weighted-random": "random",
@@ -241,6 +243,8 @@ def _route(rule: RouteRule) -> _Condition:
         require(not rule.sticky, "its weights are not 'sticky'")
         require(rule.otherwise == "any", "it moves the weight of an empty side to the others")
     weights = [each.weight for each in rule.split if each.weight] or [1]
+    factor = max(1, _WEIGHT_SUM // sum(weights))
+    weights = [each * factor for each in weights]
     conditions = [" & ".join(_labels(each)) for each in targets]
     return _Condition(selection, tuple(zip(conditions, weights, strict=True)))
 
