@@ -48,7 +48,6 @@ _TABLES = (
 )
 _WORDS = {
     "client": ("Client", "客户端"),
-    "repaired": ("Until repaired", "直到修复"),
     "unlisted": ("unlisted", "曾离开列表"),
     "up": ("up", "正常"),
     "down": ("**down**", "**异常**"),
@@ -59,8 +58,8 @@ _TABLE = re.compile(r"^\| (?:Client|客户端) \|.*\n(?:\|.*\n)+", re.MULTILINE)
 class Cell(NamedTuple):
     """What one fault did to one client."""
 
-    delay_s: int | None
-    """How long the change took to arrive, or None if it arrived only after the repair."""
+    delay_s: int
+    """How long the change took to arrive."""
     calls: int
     transactions: int
     lookups: int
@@ -79,11 +78,7 @@ class Cell(NamedTuple):
 
     def text(self, language: int = 0) -> str:
         counts = zip((self.calls, self.transactions, self.lookups), "CTL", strict=True)
-        parts = []
-        if self.delay_s is None:
-            parts.append(_WORDS["repaired"][language])
-        else:
-            parts.append(f"{self.delay_s} s")
+        parts = [f"{self.delay_s} s"]
         parts += [f"{count} {unit}" for count, unit in counts if count]
         if self.unlisted:
             parts.append(_WORDS["unlisted"][language])

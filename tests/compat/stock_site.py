@@ -386,11 +386,11 @@ class StockSite:
         status = self.registry.cluster_status
         wait_until(lambda: is_whole(3)(status()), status, 2 * WAIT_S_MAX)
 
-    def until_none(self, lacks: Callable[[Watch], object], *, but: tuple[str, ...] = ()) -> None:
+    def until_none(self, lacks: Callable[[Watch], object]) -> None:
         """Wait until no client lacks anything."""
 
         def lacking() -> dict[str, object]:
-            found = {name: lacks(watch) for name, watch in self.watches.items() if name not in but}
+            found = {name: lacks(watch) for name, watch in self.watches.items()}
             return {name: lack for name, lack in found.items() if lack}
 
         wait_until(lambda: not lacking(), lacking, WAIT_S_MAX)

@@ -68,21 +68,16 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StockSite]:
 
 
 @contextmanager
-def column(site: StockSite, name: str, measured: list[str]) -> Iterator[set[str]]:
-    """Report the harm during the block, and fail unless the manual admits it.
-
-    The block adds the clients that got the change only after the repair to the yielded set.
-    """
+def column(site: StockSite, name: str, measured: list[str]) -> Iterator[None]:
+    """Report the harm during the block, and fail unless the manual admits it."""
     for watch in site.watches.values():
         watch.reset()
     print(f"{time.strftime('%T')} {name} begins")
-    late: set[str] = set()
     try:
-        yield late
+        yield
     finally:
         rows = site.processes if name in ("deployment", "stop") else site.watches
         cells = {row: site.watches[row].cell() for row in rows}
-        cells |= {row: cells[row]._replace(delay_s=None) for row in late}
         lines = (f"  {row:12}{cell.text()}" for row, cell in cells.items())
         measured.append("\n".join([f"{name}: delay, failures; health check", *lines]))
         print(measured[-1])
@@ -113,6 +108,15 @@ def test_a_change_arrives(site: StockSite, measured: list[str]) -> None:
     with column(site, "change", measured):
         site.change()
         site.until_well()
+
+
+def test_a_change_leaves_other_beans_alone(site: StockSite) -> None:
+    """Regression: on Boot 4, any change dropped the values that `@Bean` methods had set."""
+    site.change()
+    site.until_well()
+    for name, process in site.processes.items():
+        if process.application.is_full:
+            assert process.fetch("currency") == (200, "EUR"), name
 
 
 @pytest.mark.parametrize("fault", OF_ONE_NODE)
