@@ -7,7 +7,7 @@ import socket
 from contextlib import suppress
 from hashlib import sha256
 
-from ssgovern.errors import PermissionDeniedError, SsGovernError
+from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 from ssgovern.gateway.agent.source import AgentContext
 from ssgovern.gateway.agent.steering import Steering
 from ssgovern.gateway.envoy.directory import AgentDirectory
@@ -53,6 +53,11 @@ async def keep_record(context: AgentContext, steering: Steering, id_: str, port:
 
 async def remove_record(context: AgentContext, id_: str) -> None:
     """Remove the record of a gateway that has stopped serving, if a node answers."""
-    with suppress(SsGovernError):
+    try:
         service = gateway_records(*context.key[1:])
         await context.registry.deregister(service, id_, group=GATEWAYS_GROUP, timeout=_REMOVE_S)
+    except (NotFoundError, PermissionDeniedError):
+        # A gateway that checks no keys, or lacks the right, has no record.
+        return
+    except SsGovernError as error:
+        context.announce(f"warning: `doctor` may still list this gateway as {id_}: {error.message}")
