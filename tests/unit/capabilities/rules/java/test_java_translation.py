@@ -234,3 +234,12 @@ def test_a_paced_limit_has_a_queueing_time(amount: str, count: float, waiting_ms
     [rule] = shown("orders-flow-rules", document("limit", f"{{match: {{path: /a}}, {amount}}}"))
     assert (rule["controlBehavior"], rule["count"]) == (2, count)
     assert rule["maxQueueingTimeMs"] == waiting_ms
+
+
+@pytest.mark.parametrize("old", [1, 9, 99, 999])
+def test_dubbo_gives_a_small_canary_its_share(old: int) -> None:
+    """Regression: Dubbo takes one unit from the last weight, so a weight of 1 got no call."""
+    split = f"{{split: [{{to: {{v: a}}, weight: {old}}}, {{to: {{v: b}}, weight: 1}}]}}"
+    rule = shown("shop.Orders::.condition-router", document("route", split), application="orders")
+    first, last = (int(each["weight"]) for each in rule["conditions"][0]["to"])
+    assert (last - 1) / (first + last) == pytest.approx(1 / (old + 1), rel=0.01)
