@@ -17,8 +17,12 @@ class MaturityTables(NamedTuple):
     """The cells of each table, in the order of the page."""
 
     stable: Rows
-    previews: Rows
-    previews_on_shared_pages: Rows
+    unproven: Rows
+    faulty: Rows
+
+    @property
+    def previews(self) -> Rows:
+        return self.unproven + self.faulty
 
 
 def maturity_tables(language: str) -> MaturityTables:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 import pytest
-from support.maturity import DOCS, LINK, maturity_tables, pages_of
+from support.maturity import DOCS, LINK, maturity_tables
 
 
 @pytest.mark.parametrize("language", ["en", "zh"])
@@ -22,12 +22,11 @@ def test_each_stable_row_names_tests_that_exist(language: str) -> None:
 
 @pytest.mark.parametrize("language", ["en", "zh"])
 def test_each_preview_has_a_page_and_a_reason(language: str) -> None:
-    """A page that is a preview as a whole belongs to no stable row."""
+    """A reader can find each preview, and learns what it risks."""
     tables = maturity_tables(language)
-    for feature, missing in tables.previews + tables.previews_on_shared_pages:
+    for feature, missing in tables.previews:
         assert LINK.search(feature), feature
         assert missing.strip(), feature
-    assert not pages_of(tables.previews, language) & pages_of(tables.stable, language)
 
 
 def test_both_languages_give_the_same_maturities() -> None:

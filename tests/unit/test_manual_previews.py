@@ -14,4 +14,5 @@ def test_exactly_the_previews_start_with_that_word(language: str, word: str) -> 
     start = re.compile(rf"# .+\n\n(\[(中文|English)\]\(.+\)\n\n)?\*\*{word}\b")
     pages = (DOCS / language).rglob("*.md")
     marked = {page for page in pages if start.match(page.read_text("utf-8"))}
-    assert marked == pages_of(maturity_tables(language).previews, language)
+    tables = maturity_tables(language)
+    assert marked == pages_of(tables.previews, language) - pages_of(tables.stable, language)
