@@ -101,6 +101,61 @@ def test_two_people_publish(
         assert registry.configuration.get("orders.yaml").approved_by == "bob"
 
 
+def test_a_proposal_is_not_replaced_without_a_warning(
+    guarded: Guarded, opened: Callable[[str, str], Page]
+) -> None:
+    """The editor, a copy and a promotion warn its author, who can continue from its text."""
+    guarded.registry.configuration.publish("cart.yaml", "retries: 2\n")
+    page, bob = opened("admin", ADMIN), opened("bob", READER)
+    content, editor = page.locator("textarea[name=content]"), "/config/edit?ns=prod&item=cart.yaml"
+    for size in (3, 4):
+        page.goto(editor)
+        content.fill(f"pool: {size}\n")
+        page.locator("#check").click()
+        page.locator("#publish").click()
+        expect(page.locator("#config-proposals ins")).to_contain_text(f"pool: {size}")
+        if size == 3:
+            bob.goto("/config/prod/default/cart.yaml")
+            bob.get_by_role("button", name="Approve").click()
+            bob.locator("#ask").get_by_role("button", name="Approve").click()
+            expect(bob.locator("#config-content")).to_contain_text("pool: 3")
+
+    warning = page.get_by_text("This replaces your proposal")
+    page.goto("/config/copy?ns=default&group=default&item=cart.yaml")
+    page.get_by_label("To namespace").fill("prod")
+    page.get_by_role("button", name="Check and show").click()
+    expect(warning).to_be_visible()
+    page.goto("/config/compare?ns=default&item=cart.yaml&to=prod")
+    page.locator("[value=retries]").check()
+    page.get_by_role("button", name="Promote").click()
+    expect(warning).to_be_visible()
+    page.goto(editor)
+    expect(content).to_have_value("pool: 3\n")
+    page.get_by_role("link", name="Continue from its text").click()
+    expect(content).to_have_value("pool: 4\n")
+    page.locator("#check").click()
+    expect(warning).to_be_visible()
+
+    roles = ("--role", "reader", "--role", "config-publisher")
+    guarded.administer("users", "add", "eve", *roles, "--password-stdin")
+    other = opened("eve", READER)
+    other.goto(f"{editor}&from=proposal")
+    expect(other.locator("textarea[name=content]")).to_have_value("pool: 3\n")
+
+
+def test_a_second_rule_warns_that_it_replaces_the_proposed_one(
+    opened: Callable[[str, str], Page],
+) -> None:
+    """A form starts from the published rules, which lack the proposed one."""
+    page, form = opened("admin", ADMIN), "/rules/prod/default/cart/edit?kind=limit&rule=0"
+    page.goto(f"{form}&set-rate=5/s&set-path=/a")
+    expect(page.locator("#review")).to_contain_text("at most 5 requests")
+    page.locator("#publish").click()
+    expect(page.locator("main")).to_contain_text("Awaiting approval")
+    page.goto(f"{form}&set-rate=5/s&set-path=/b")
+    expect(page.locator("#review")).to_contain_text("This replaces your proposal")
+
+
 def test_a_secret_edit_outlives_the_log_in_without_being_stored(
     guarded: Guarded, opened: Callable[[str, str], Page]
 ) -> None:

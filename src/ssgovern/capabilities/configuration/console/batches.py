@@ -14,7 +14,8 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
-from ssgovern.capabilities.configuration.console.queries import of_versions
+from ssgovern.capabilities.configuration.console.proposals import replacement_warnings
+from ssgovern.capabilities.configuration.console.queries import of_proposals, of_versions
 from ssgovern.capabilities.configuration.console.searches import forget_survey, notices_on
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.content.layouts import with_app
@@ -102,6 +103,7 @@ class Batches:
         shown = shown or changes
         is_wrong = any(each.fault for each in shown)
         notices = await notices_on(self._site, call, keys) if "ns" in form else []
+        notices += [each.message for each in await replacement_warnings(call, stored, keys)]
         seen = "" if is_wrong else _fingerprint(changes)
         return html(call.renderer.piece("config_batch", self._name, shown, batch, seen, notices))
 
@@ -133,6 +135,7 @@ class Batches:
                 told = call.renderer.say("batch_stopped", n=done, reason=reason)
                 return action_response(told, failed=True)
             call.queries.forget(of_versions(each.key))
+            call.queries.forget(of_proposals(each.key.namespace, each.key.group))
             forget_survey(call, stored)
             proposed += not answer.version.version
         text_key = "did_config_deletions" if batch.deletes else "did_config_batch"

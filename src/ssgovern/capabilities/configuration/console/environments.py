@@ -14,6 +14,7 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
+from ssgovern.capabilities.configuration.console.proposals import replacement_warnings
 from ssgovern.capabilities.configuration.console.queries import of_proposals, of_versions
 from ssgovern.capabilities.configuration.console.searches import forget_survey
 from ssgovern.capabilities.configuration.content.difference import shown_difference
@@ -124,7 +125,8 @@ async def _review(site: Site, call: ConsoleCall) -> Response:
     if not it.present.secret:
         contents = it.present.content, it.wanted.content
         compared = await site.worker_queue.do(_ASKER, shown_difference, *contents)
-    warnings = await stored.warnings(it.key, it.wanted)
+    warnings = await replacement_warnings(call, stored, [it.key])
+    warnings += await stored.warnings(it.key, it.wanted)
     return html(piece("config_promotion", it.key, it.changed, compared, warnings, it.seen))
 
 

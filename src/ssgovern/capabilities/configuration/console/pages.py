@@ -24,7 +24,11 @@ from ssgovern.capabilities.configuration.console import (
     namespace_pages,
     overview,
 )
-from ssgovern.capabilities.configuration.console.proposals import waiting_for
+from ssgovern.capabilities.configuration.console.proposals import (
+    own_proposals,
+    replacement_warnings,
+    waiting_for,
+)
 from ssgovern.capabilities.configuration.console.queries import (
     ItemQueries,
     of_proposals,
@@ -238,6 +242,12 @@ class ConfigPages:
         call.query["ns"] = ns
         self._check_edit(call, key)
         present = await self._present(call, key)
+        proposal = 0 if present.secret else await self._editable_proposal(call, key)
+        if proposal and call.query.get("from") == "proposal":
+            proposed = await self._stored(call).proposal(key, proposal)
+            present, proposal = proposed.version, 0
+            # The review then offers to merge any version that was published since.
+            present.version = proposed.base
         text = text_of(present)
         if text is None:
             raise InvalidArgumentError(call.renderer.say("content_binary"), field="content")
@@ -247,6 +257,7 @@ class ConfigPages:
             "line": _number(call.query.get("line", "")),
             "back": _back(call),
             "v": present,
+            "proposal": proposal,
             "text": text,
             "is_crlf": 2 * text.count("\r\n") > text.count("\n"),
             "hint": call.query.get("hint", "")[:200],
@@ -255,6 +266,14 @@ class ConfigPages:
             "comment_max": config_limits.CONFIG_COMMENT_BYTES_MAX,
         }
         return self._site.whole(call, "config_edit", "config", values)
+
+    async def _editable_proposal(self, call: ConsoleCall, key: ServiceKey) -> int:
+        """Return the number of the user's proposal if the form can hold all of it; otherwise 0."""
+        for each in await own_proposals(call, self._stored(call), [key]):
+            version = each.version
+            if not (version.secret or version.deleted or version.HasField("audience")):
+                return version.proposal
+        return 0
 
     async def review(self, call: ConsoleCall) -> Response:
         """Return the diff for a submitted form, with the publish button, or `only` its fault."""
@@ -275,7 +294,8 @@ class ConfigPages:
         is_same = present.version > 0 and _fingerprint(present) == _fingerprint(wanted)
         seen, back = _fingerprint(wanted), _back(call)
         owner = re.split("[./]", key.service.removeprefix("@"))[0]
-        warnings = await self._stored(call).warnings(key, wanted)
+        warnings = [] if is_same else await replacement_warnings(call, self._stored(call), [key])
+        warnings += await self._stored(call).warnings(key, wanted)
         return html(
             renderer.piece("config_warnings", warnings)
             + renderer.piece(

@@ -437,6 +437,14 @@ TEXTS = {
     "proposal_by": Text("by {who}", "申请人：{who}"),
     "proposal_delete": Text("deletes the item", "删除该配置项"),
     "proposal_new": Text("Not published yet.", "尚未发布。"),
+    "proposal_own": Text("Your proposal {n} awaits approval.", "你的变更申请 {n} 正在等待批准。"),
+    "proposal_continue": Text("Continue from its text", "在其内容上继续编辑"),
+    "proposal_replaced": Text(
+        "This replaces your proposal {n} for {name}. Any of its changes that you do not repeat "
+        "here are lost. To keep them, have it approved first.",
+        "此操作将替换你对 {name} 的变更申请 {n}，其中未包含在本次更改中的内容将丢失。"
+        "如需保留，请先等待它获得批准。",
+    ),
     "approved_by": Text("approved by {who}", "批准者：{who}"),
     "approve": Text("Approve", "批准"),
     "withdraw": Text("Withdraw", "撤回"),

@@ -18,7 +18,9 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
+from ssgovern.capabilities.configuration.console.proposals import replacement_warnings
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.rules.checking.yaml_edits import flow, rewritten, without_rule
 from ssgovern.capabilities.rules.console import canaries, defaults, form_view, forms, placing
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS
@@ -188,7 +190,9 @@ async def review(site: Site, call: ConsoleCall) -> Response:
         await store.try_publish(checked)
         statuses = await queries.survey(store, as_user=True).of_documents([checked.document])
         found = found._replace(unenforced=tuple(each for each in statuses if each.is_faulty))
-        found = found._replace(warnings=await store.review({checked.name: checked}))
+        stored = ItemsFor.request(site, call.scope)
+        replaced = await replacement_warnings(call, stored, [queries.item_of(checked.name)])
+        found = found._replace(warnings=(*replaced, *await store.review({checked.name: checked})))
     except (InvalidArgumentError, LimitExceededError, RevisionConflictError) as error:
         found = found._replace(error=error)
     if is_form and isinstance(found.error, InvalidArgumentError):
