@@ -349,6 +349,12 @@ def test_a_change_waits_for_approval(site: Guarded) -> None:
     assert "/approve?" not in site.ask(ITEM, headers=headers).text
 
 
+def test_a_deletion_does_not_promise_that_programs_keep_their_values(site: Guarded) -> None:
+    """Nacos's clients pass the deletion on to their listeners."""
+    page = site.ask(ITEM, headers={"accept": "text/html", **bearer("admin")}).text
+    assert "such as Nacos clients, may lose the values immediately" in page
+
+
 def test_bytes_in_another_encoding_are_shown_as_text(site: Guarded) -> None:
     """Text that a program published as GBK is readable, and labelled with its encoding."""
     site.publish("订单服务".encode("gbk"), KEY._replace(service="notes"), type_="text")

@@ -150,8 +150,10 @@ TEXTS = {
     "config_replaced": Text("text replaced in the console", "在控制台替换文本"),
     "done_config_replace": Text("Replace text in configuration", "替换配置中的文本"),
     "delete_text": Text(
-        "Programs keep the last value they have; new ones find none. Versions can be restored.",
-        "运行中的程序保留最后的值，新启动的程序将找不到它们。各版本仍保留，可以回滚。",
+        "Running programs, such as Nacos clients, may lose the values immediately; new ones find "
+        "none. Versions can be restored.",
+        "运行中的程序（如 Nacos 客户端）可能立即失去这些值，"
+        "新启动的程序将找不到它们。各版本仍保留，可以回滚。",
     ),
     "delete_n": Text("Delete all ({n})", "全部删除（{n}）"),
     "done_config_delete_ticked": Text("Delete configuration", "删除配置"),
@@ -408,9 +410,10 @@ TEXTS = {
         "重新发布 {name} 的版本 {n}？关注它的程序会立即使用。",
     ),
     "delete_ask": Text(
-        "Delete {name}? Programs keep the last value they have; new ones find none. Versions "
-        "stay and can be restored.",
-        "删除 {name}？运行中的程序保留最后的值，新启动的程序将找不到它。各版本仍保留，可以回滚。",
+        "Delete {name}? Running programs, such as Nacos clients, may lose the values immediately; "
+        "new ones find none. Versions stay and can be restored.",
+        "删除 {name}？运行中的程序（如 Nacos 客户端）可能立即失去这些值，"
+        "新启动的程序将找不到它。各版本仍保留，可以回滚。",
     ),
     "review": Text("Check and show the difference", "检查并显示差异"),
     "publish": Text("Publish", "发布"),
