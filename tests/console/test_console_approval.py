@@ -183,3 +183,15 @@ def test_a_secret_edit_outlives_the_log_in_without_being_stored(
     page.locator("#publish").click()
     page.locator("#reveal").click()
     expect(page.locator("#revealed")).to_contain_text("key: hush")
+
+
+def test_a_preview_admits_that_it_could_not_check_a_rule(
+    guarded: Guarded, opened: Callable[[str, str], Page]
+) -> None:
+    """A user who lacks a right for the check must not conclude that the rule will be enforced."""
+    rules = "default default/@orders/* config-read,config-publish"
+    guarded.administer("roles", "set", "team", "--grant", rules, "--grant", "default */cart read")
+    guarded.administer("users", "add", "tim", "--role", "team", "--password-stdin")
+    page = opened("tim", READER)
+    page.goto("/rules/default/default/orders/edit?kind=limit&rule=0&set-rate=5/s")
+    expect(page.locator("#review")).to_contain_text("not all processes were checked: no right")

@@ -173,6 +173,7 @@ TEXTS = {
         "Somebody has changed {name} meanwhile, so nothing was published: try again",
         "{name} 期间已被他人更改，因此未发布：请重试",
     ),
+    "rules_unchecked": Text("These rules may not be enforced:", "这些规则可能不会被执行："),
     "rules_unenforced": Text(
         "Some processes will not enforce these rules:", "有些进程不会执行这些规则："
     ),

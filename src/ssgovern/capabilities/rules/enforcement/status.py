@@ -113,6 +113,11 @@ class RuleStatus(NamedTuple):
         return any(each.status != "unknown" for each in self.shortfalls)
 
     @property
+    def is_unchecked(self) -> bool:
+        """Whether some process could not be checked, for example for lack of a right."""
+        return any(each.cause == "not-checked" for each in self.shortfalls)
+
+    @property
     def is_idle(self) -> bool:
         """Whether no process would have to apply the rule yet."""
         return not self.enforcing and all(CAUSES[each.cause].is_idle for each in self.shortfalls)
