@@ -143,6 +143,7 @@ class CompanySite:
             )
         )
         self.until_whole()
+        eventually(lambda: self.query("telemetry/services"))
 
     def _place(self, number: int, data_dir: Path) -> NodeProcess:
         folder = self.root / f"cluster/node-{number}"
@@ -150,7 +151,8 @@ class CompanySite:
             self.disk.place / "data" if number == 1 else data_dir,
             host=NODES[number - 1],
             port=7420,
-            launcher=(*self.hosts.launcher(number), "env", f"--chdir={folder}"),
+            # The test suite's variables would override the node's file.
+            launcher=(*self.hosts.launcher(number), "env", "-i", f"--chdir={folder}"),
             log=LOGS / f"node-{number}.log",
         )
 
