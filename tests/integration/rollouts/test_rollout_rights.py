@@ -106,3 +106,6 @@ def test_a_wait_for_an_approval_that_never_comes_fails(tmp_path: Path) -> None:
         for words in ("rollout start orders --to v2", "rollout status orders"):
             assert "nobody has approved" in fails(words)
         assert run_forked("rollout", "abort", "orders", env=admin).returncode == 0
+        # Admitting the aborted version would give it calls without any approval.
+        admitted = run_forked("rollout", "admit", "orders", "v2", env=admin)
+        assert (admitted.returncode, "need approval" in admitted.stderr) == (1, True), admitted

@@ -343,3 +343,14 @@ def test_a_member_without_its_log_refuses_to_start() -> None:
     assert not look(machine).is_damaged
     assert run(start()).entries_found == 0
     assert len(markers.read_damaged(machine.open_disk(DATA)).shards) == SHARDS
+
+
+def test_an_invalid_plan_of_a_repair_changes_nothing() -> None:
+    """A repair that cannot read its own plan removes no file."""
+    machine = StoppedMachine()
+    run(make_node(machine, [start_of(SHARD), *entries(SHARD, ["a"])]))
+    run(markers.write_marker(machine.open_disk(DATA), markers.REPAIRING, {"remove": "wal"}))
+    names = machine.image(f"{DATA}/wal").names()
+    with pytest.raises(CorruptionError, match="not a valid repair plan"):
+        run(finish_repair(machine.open_disk, DATA))
+    assert machine.image(f"{DATA}/wal").names() == names

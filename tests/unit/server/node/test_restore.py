@@ -35,7 +35,7 @@ from ssgovern.server.node.membership import identity as identities
 from ssgovern.server.node.offline import markers
 from ssgovern.server.node.offline.backup import BestCopies, longest_of, read_directory, write_states
 from ssgovern.server.node.offline.backup_access import latest_of, read_access
-from ssgovern.server.node.offline.restore import restore_backup
+from ssgovern.server.node.offline.restore import restore_backup, state_of
 from ssgovern.sim.world.disk import PowerCut
 
 GOLDEN = Path(__file__).parents[2] / "core/storage/golden"
@@ -242,3 +242,21 @@ def test_a_torn_end_is_no_damage() -> None:
     image.append(image.names()[-1], [b"torn"])
     machine.cut_power(random.Random(1), PowerCut.PREFIX)
     assert run(back_up(machine, DATA)).instances == 3
+
+
+def test_a_renamed_segment_is_not_backed_up() -> None:
+    """A log file under another segment's name is corruption, not a shorter history."""
+    machine = node()
+    image = machine.image(f"{DATA}/wal")
+    [name] = [each for each in image.names() if each.endswith(".log")]
+    image.rename(name, "wal-00000000000000ff.log")
+    with pytest.raises(CorruptionError, match="the header says segment"):
+        run(back_up(machine, DATA))
+
+
+def test_a_shard_with_fewer_instances_than_its_manifest_is_refused() -> None:
+    """Valid checksums do not make up for a missing instance."""
+    backup = Backup(backed_up().open_disk(BACKUPS), NAME)
+    saved, chunks = next(each for each in backup.shards() if each[0].shard == SHARD)
+    with pytest.raises(CorruptionError, match="2 instances, the manifest says 3"):
+        state_of(saved._replace(instances=3), chunks)
