@@ -148,7 +148,7 @@ power_cuts() {
 # The SDK and the command again, with the oldest libraries in front of the locked ones.
 oldest() {
     tests oldest "the SDK with the oldest libraries" env PYTHONPATH="$PWD/.venv/oldest:$PWD/tests" \
-        "$bin/pytest" -p support.oldest -m "not slow" -n "$((workers + 1))" --dist loadfile \
+        "$bin/pytest" -p support.oldest -m "not slow and not long" -n "$((workers + 1))" --dist loadfile \
         tests/integration/calls/test_client_{conformance,options}.py \
         tests/integration/calls/test_{failing_callees,idle_connections,new_workers,served_requests}.py \
         tests/integration/{transactions/test_barrier_idioms,registry/test_client,rules/test_governor}.py \
