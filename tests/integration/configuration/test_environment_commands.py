@@ -139,6 +139,50 @@ def test_missing_keys_fail_a_pipeline_until_they_are_promoted(company: Company) 
     assert promoted == "# by hand\npool:\n    size: 1\n    wait: 2s\nurl: prod\n"
 
 
+_SWITCHES = """
+kind: switch
+service: shop
+rules:
+- {name: a, match: {path: /a}, answer: {status: 503}}
+- {name: b, match: {path: /b}, answer: {status: 503}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("group", "edit"),
+    [
+        ("switches", "switch shop {} on"),
+        ("consumers", "consumers add {}"),
+        ("promotions", "config promote-keys from.yaml {} --to-item to.yaml"),
+        ("edits", "config edit to.yaml"),
+    ],
+)
+def test_a_second_edit_does_not_discard_the_first_proposal(
+    company: Company, monkeypatch: pytest.MonkeyPatch, group: str, edit: str
+) -> None:
+    """Regression: each edit began from the present version, and silently replaced the proposal."""
+    run, place = company.run, ("-n", PROD, "-g", group)
+    run("rules", "apply", "-", *place, typed=_SWITCHES)
+    company.publish(PROD, "from.yaml", "a: 1\nb: 2\n", "-g", group)
+    company.publish(PROD, "to.yaml", "c: 3\n", "-g", group)
+    other = company.token(group, f"{PROD} {group}/* config-read,config-publish,config-approve")
+
+    def change(key: str, token: str = "", code: int = 0) -> subprocess.CompletedProcess[str]:
+        monkeypatch.setenv("VISUAL", f"sed -i '$a {key}: 1'")
+        return run(*edit.format(key).split(), *place, token=token, code=code)
+
+    change("a")
+    if group != "consumers":  # Each `consumers add` makes another key.
+        change("a")
+    refusal = change("b", code=1).stderr
+    assert "would discard your pending proposal" in refusal
+    change("b", token=other)
+    run(*refusal.split("`")[1].replace("refuse", "approve").split()[1:], token=other)
+    # The other person's proposal is outdated now, so it holds nothing back.
+    change("b", token=other)
+    change("b")
+
+
 def test_what_a_caller_may_not_read_is_unknown_and_secrets_stay_secret(company: Company) -> None:
     run, where = company.run, (*BOTH, "-g", "vault")
     for namespace, text in ((TEST, "a: hush1\nb: hush2"), (PROD, "a: hush3")):

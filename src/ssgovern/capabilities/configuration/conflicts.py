@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from ssgovern.errors import RevisionConflictError
+from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -41,6 +42,19 @@ def is_same_proposal(new: pb.ConfigVersion, existing: pb.ConfigVersion) -> bool:
     if new.deleted or existing.deleted:
         return new.deleted and existing.deleted
     return is_unchanged(new, existing)
+
+
+def proposal_conflict(item: ServiceKey, number: int) -> RevisionConflictError:
+    """Return the error for an edit that would discard its author's pending proposal."""
+    withdraw = (
+        f"ss-govern config refuse {item.service} {number} -n {item.namespace} -g {item.group}"
+    )
+    return RevisionConflictError(
+        f"this change would discard your pending proposal {number} for {item.service}: have that "
+        f"approved first, publish a text with both changes, or withdraw it with `{withdraw}`",
+        proposal=number,
+        command=withdraw,
+    )
 
 
 def version_conflict(

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import finding
+from ssgovern.capabilities.configuration.conflicts import is_same_proposal, proposal_conflict
 from ssgovern.capabilities.configuration.content import searching
 from ssgovern.capabilities.configuration.content.audit_diff import changes_between
 from ssgovern.capabilities.configuration.item import (
@@ -299,9 +300,20 @@ class ConfigService:
         location, shard, entry, *_ = draft
         if self.is_protected(location.name) and not request.approved:
             entry.published.person = person_of(entry.published.version.author)
+            if request.version.keep.proposal:
+                self._check_keeps_proposal(draft)
             entry = pb.ConfigEntry(proposed=entry.published)
         self._propose(shard, entry, waiter)
         self.publishes += 1
+
+    def _check_keeps_proposal(self, draft: VersionDraft) -> None:
+        """Raise if a draft would replace a different proposal for the version that it edits."""
+        part, new = self._part(draft.shard), draft.entry.published
+        for each in () if part is None else part.proposals.of(draft.location.topic):
+            old = each.published
+            is_replaced = (old.person, old.if_version) == (new.person, new.if_version)
+            if is_replaced and not is_same_proposal(new.version, old.version):
+                raise proposal_conflict(key_from_wire(new.item), each.number)
 
     def prepare(
         self, request: pb.PrepareConfigRequest, draft: VersionDraft, waiter: Waiter

@@ -89,9 +89,10 @@ async def edit_consumer(
                 await store.check("\n".join(lines)),
                 comment=comment or f"consumers {edit.action} {edit.name}",
                 if_version=0 if stored is None else stored.newest,
+                is_edit=True,
             )
-        except RevisionConflictError:
-            if not tries_left:
+        except RevisionConflictError as error:
+            if not tries_left or "proposal" in error.fields:
                 raise
     raise AssertionError("the last try returns or raises")
 

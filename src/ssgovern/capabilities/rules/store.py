@@ -288,16 +288,19 @@ class RuleStore:
         if_version: int | None = None,
         audience: Audience | None = None,
         force: bool = False,
+        is_edit: bool = False,
     ) -> ConfigVersion:
         """Publish a document, as `Configuration.publish` does.
 
         A service's rules of one kind may be split over several documents, called parts. `force`
         skips the check for conflicts with the other parts, for a caller that will change them too.
+        With `is_edit`, the author's pending proposal causes a conflict instead of being replaced.
         """
         version = pb.ConfigVersion(
             type="yaml",
             content=checked.text.encode(),
             audience=None if audience is None else audience_to_wire(audience),
+            keep=pb.ConfigKeep(proposal=is_edit),
         )
         return await self._write(checked.name, version, comment, if_version, force=force)
 
@@ -383,9 +386,10 @@ class RuleStore:
                     comment=comment or f"switch {rule.name} {'on' if on else 'off'}",
                     if_version=stored.newest,
                     force=True,
+                    is_edit=True,
                 )
-            except RevisionConflictError:
-                if not tries_left:
+            except RevisionConflictError as error:
+                if not tries_left or "proposal" in error.fields:
                     raise
             else:
                 return SwitchChange(after, rule, version, is_changed=True)

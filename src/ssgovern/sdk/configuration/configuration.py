@@ -445,6 +445,18 @@ class Configuration(Approving, ReleaseCalls):
             name, group, version, if_version, None, force=force, is_reviewed=False
         )
 
+    async def publish_edit(
+        self, name: str, content: str | bytes, *, group: str, comment: str, if_version: int
+    ) -> ConfigVersion:
+        """Publish content that was made by editing the version `if_version`.
+
+        Unlike `publish`, this raises RevisionConflictError instead of replacing the caller's
+        pending proposal, whose changes the content lacks.
+        """
+        version = new_version(name, content, comment=comment)
+        version.keep.proposal = True
+        return await self._publish(name, group, version, if_version, None)
+
     async def _publish(
         self,
         name: str,

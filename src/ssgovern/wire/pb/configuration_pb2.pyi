@@ -72,16 +72,18 @@ class ConfigVersion(_message.Message):
     def __init__(self, id: _Optional[str] = ..., version: _Optional[int] = ..., type: _Optional[str] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., checksum: _Optional[bytes] = ..., content_elsewhere: _Optional[bool] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ..., description: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., deleted: _Optional[bool] = ..., restores: _Optional[int] = ..., revision: _Optional[int] = ..., audience: _Optional[_Union[ConfigAudience, _Mapping]] = ..., secret: _Optional[bool] = ..., key_id: _Optional[str] = ..., proposal: _Optional[int] = ..., approved_by: _Optional[str] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ..., prepared_for: _Optional[str] = ..., compiled: _Optional[bytes] = ..., service_revision: _Optional[int] = ..., keep: _Optional[_Union[ConfigKeep, _Mapping]] = ..., credential: _Optional[str] = ...) -> None: ...
 
 class ConfigKeep(_message.Message):
-    __slots__ = ("type", "description", "labels", "as_text")
+    __slots__ = ("type", "description", "labels", "as_text", "proposal")
     TYPE_FIELD_NUMBER: _ClassVar[int]
     DESCRIPTION_FIELD_NUMBER: _ClassVar[int]
     LABELS_FIELD_NUMBER: _ClassVar[int]
     AS_TEXT_FIELD_NUMBER: _ClassVar[int]
+    PROPOSAL_FIELD_NUMBER: _ClassVar[int]
     type: bool
     description: bool
     labels: bool
     as_text: bool
-    def __init__(self, type: _Optional[bool] = ..., description: _Optional[bool] = ..., labels: _Optional[bool] = ..., as_text: _Optional[bool] = ...) -> None: ...
+    proposal: bool
+    def __init__(self, type: _Optional[bool] = ..., description: _Optional[bool] = ..., labels: _Optional[bool] = ..., as_text: _Optional[bool] = ..., proposal: _Optional[bool] = ...) -> None: ...
 
 class ConfigRelease(_message.Message):
     __slots__ = ("name", "members")

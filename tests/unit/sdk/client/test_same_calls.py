@@ -44,7 +44,7 @@ PAIRS: list[tuple[Any, Any, set[str]]] = [
     (
         ssgovern.Configuration,
         Configuration,
-        {"publish_version", "release_versions", "review_versions"},
+        {"publish_edit", "publish_version", "release_versions", "review_versions"},
     ),
 ]
 

@@ -389,7 +389,7 @@ async def edit(target: Target, name: str, comment: str) -> int:
         if not await is_secret(registry.configuration, target.group_name, name):
             show_difference(old, new, name)
         try:
-            version = await registry.configuration.publish(
+            version = await registry.configuration.publish_edit(
                 name,
                 new,
                 group=target.group_name,

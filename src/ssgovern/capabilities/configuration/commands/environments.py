@@ -232,7 +232,7 @@ async def promote_keys(
         comment = comment or promotion_comment(
             f"promoted from {place}", changed, is_secret=present.secret
         )
-        made = await items.publish(
+        made = await items.publish_edit(
             to_item, content, group=group, comment=comment, if_version=present.version
         )
     print_published(other, to_item, made, present)

@@ -30,7 +30,10 @@ IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
         "集群中没有节点 {node}",
         "没有配置项 {name}，或没有这个版本",
     ),
-    ErrorCode.REVISION_CONFLICT: ("期间已有更改，现为版本 {version}：请查看后重试",),
+    ErrorCode.REVISION_CONFLICT: (
+        "期间已有更改，现为版本 {version}：请查看后重试",
+        "此更改会丢弃你尚未审批的变更申请 {proposal}：请先等它获批或将其撤回，或者在文档中一并修改",
+    ),
     ErrorCode.UNAUTHENTICATED: (
         (
             "登录无效：请检查用户名和密码。来自 Nacos 的用户只能用于 Nacos 端口，"
