@@ -60,6 +60,7 @@ class FigureReader:
     def __init__(self, context: ProtocolContext, telemetry: TelemetryService) -> None:
         self._context, self._telemetry = context, telemetry
         self._wall_ms = context.backend.runtime.wall_ms
+        self._started_ms = self._wall_ms()
         self._processes: dict[Address, _Process] = {}
         self._due: list[_Process] = []
         self._woken = asyncio.Event()
@@ -110,8 +111,11 @@ class FigureReader:
         if is_full or len(beside) >= limits.PROCESSES_AT_ADDRESS_MAX:
             raise OverloadedError("this node reads too many processes: send some to another node")
         # A restarted application finds its old log files, and may get another port. So skip the
-        # time before it registered, which may have been read from the old port.
-        start_ms = min(max(now_ms - limits.FIRST_READ_MS, beat.registered_ms), now_ms)
+        # time before it registered, which may have been read from the old port. But if this node
+        # has just restarted, that is the likelier reason for a new registration.
+        start_ms = now_ms - limits.FIRST_READ_MS
+        if self._started_ms <= start_ms:
+            start_ms = min(max(start_ms, beat.registered_ms), now_ms)
         if any(each.beat.service == beat.service for each in beside):
             start_ms = now_ms
             self.warn(

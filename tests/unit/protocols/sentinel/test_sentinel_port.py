@@ -183,18 +183,21 @@ def test_an_interval_is_stored_once_whichever_collectors_are_up(collectors: Coll
     asyncio.run(run())
 
 
-def _reader(collectors: Any) -> FigureReader:
+def _reader(collectors: Any, uptime_ms: int = 3_600_000) -> FigureReader:
     async def services(**_: object) -> list[object]:
         return []
 
     async def registry(_: str) -> object:
         return SimpleNamespace(services=services)
 
+    now_ms = START_MS + 35_000 - uptime_ms
     backend = SimpleNamespace(
-        runtime=SimpleNamespace(wall_ms=lambda: START_MS + 35_000),
+        runtime=SimpleNamespace(wall_ms=lambda: now_ms),
         cluster_client=SimpleNamespace(registry=registry),
     )
-    return FigureReader(SimpleNamespace(backend=backend), collectors)  # type: ignore[arg-type]
+    reader = FigureReader(SimpleNamespace(backend=backend), collectors)  # type: ignore[arg-type]
+    now_ms += uptime_ms
+    return reader
 
 
 def test_two_nodes_read_a_process_with_one_kind_of_request(
@@ -227,6 +230,27 @@ def test_two_nodes_read_a_process_with_one_kind_of_request(
     assert {*asked} == {b"GET /metric?startTime=%d&endTime=%d HTTP/1.0" % e for e in ranges}
     assert collectors.passed() == 10
     assert "is skipped: its status is not 200" in caplog.text
+
+
+def test_a_restarted_node_reads_the_calls_of_its_outage(collectors: Collectors) -> None:
+    """Regression: the node skipped them, because the application had registered again since."""
+
+    async def answer(request: asyncio.StreamReader, out: asyncio.StreamWriter) -> None:
+        await request.readuntil(b"\r\n\r\n")
+        out.write(f"HTTP/1.0 200 OK\r\n\r\n{START_MS + 20_000}|/a|5|0|5|0|1\n".encode())
+        out.close()
+
+    async def run() -> None:
+        async with await asyncio.start_server(answer, "127.0.0.1") as command:
+            reader = _reader(collectors, uptime_ms=10_000)
+            task = asyncio.create_task(reader.run())
+            address = Address(*command.sockets[0].getsockname())
+            reader.on_heartbeat(Heartbeat(SHOP, address, 0, START_MS + 30_000))
+            await until(lambda: collectors.passed() == 5)
+            task.cancel()
+            await asyncio.wait([task])
+
+    asyncio.run(run())
 
 
 def test_one_address_has_a_bounded_number_of_ports(caplog: pytest.LogCaptureFixture) -> None:
