@@ -24,6 +24,8 @@ from company.guards import Guards
 from company.http_api import HttpApi
 from company.rollouts import Rollouts
 from company.routing import Routing
+from company.second_site import SecondSite
+from company.sign_on import SignOn
 from company.site import MACHINE, CompanySite, Part
 from company.telemetry import Telemetry
 from company.transactions import Transactions
@@ -32,9 +34,26 @@ from install_stock import BUILT
 
 pytestmark = pytest.mark.timeout(1800)
 
-WITH_APPLICATIONS = (Routing, Guards, Credentials, Configuration, Telemetry, Alarms, Rollouts)
-PARTS = (*WITH_APPLICATIONS, Alibaba, HttpApi, Transactions)
-_TOOLS = ("nft", "nginx", "curl", "redis-server", "prometheus", "prometheus-alertmanager")
+WITH_APPLICATIONS = (
+    Routing,
+    Guards,
+    Credentials,
+    Configuration,
+    Telemetry,
+    Alarms,
+    Rollouts,
+    SecondSite,
+)
+PARTS = (*WITH_APPLICATIONS, Alibaba, HttpApi, Transactions, SignOn)
+_TOOLS = (
+    "nft",
+    "nginx",
+    "haproxy",
+    "curl",
+    "redis-server",
+    "prometheus",
+    "prometheus-alertmanager",
+)
 
 
 class Company:

@@ -1,4 +1,7 @@
-"""Spring Cloud Alibaba and Dubbo, with the manual's options for TLS, under a canary."""
+"""Spring Cloud Alibaba and Dubbo, with the manual's options for TLS, under a canary.
+
+The Sentinel of one version takes node 1 for its dashboard.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ def _providers() -> tuple[str, ...]:
 class Alibaba(Part):
     """Two versions call each other. Each change gives them another title and another route."""
 
-    _changes = 0
+    _changes = _searches = 0
 
     def start(self) -> None:
         site, (first, *others) = self.site, (f"{each}:8848" for each in NODES)
@@ -60,6 +63,8 @@ class Alibaba(Part):
                 ),
             )
             own = {"HOST": version, "DUBBO_LABELS": f"application.version={version}"}
+            if version == "v1":
+                own["SPRING_CLOUD_SENTINEL_TRANSPORT_DASHBOARD"] = f"https://{NODES[0]}:8858"
             site.start(name, f"{JAVA} {shlex.join(options)}", **login, **own)
         self._until_title()
         expect(_providers, _ROUTES[0][1])
@@ -87,5 +92,15 @@ class Alibaba(Part):
     def check_in_fault(self) -> None:
         providers = _providers()
         assert providers == self._versions, providers
+        assert get(_PORTS["v1"], "search") == (200, "found")
+        self._searches += 1
 
-    check_repaired = check_in_fault
+    def _counted_searches(self) -> int:
+        counts = self.site.query("telemetry/rules", service="alibaba", since="2h")["counts"]
+        points = (each["points"] for each in counts if each["resource"] == "/search")
+        return sum(point[1] for each in points for point in each)
+
+    def check_repaired(self) -> None:
+        """Sentinel's figures have each call once, also those that were made during the fault."""
+        self.check_in_fault()
+        expect(self._counted_searches, self._searches)

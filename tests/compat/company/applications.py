@@ -15,7 +15,7 @@ PORTS = {"spring": 8001, "fastapi": 8002, "flask": 8003, "legacy": 8004}
 CALLERS = {**PORTS, "gateway": GATEWAY}
 ORDERS = {"v1": 9001, "v2": 9002, "v3": 9003, "gray": 9004}
 JAVA = "java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
-_CALLEES = ("orders", "ledger", "bank", "sms", "maps")
+_CALLEES = ("orders", "ledger", "bank", "sms", "maps", "search")
 _CALLS = f"--calls {','.join(_CALLEES)},good,bad,stock,redis,api.pay.example"
 _NEEDS = f"{_CALLS} --uses config,secrets,telemetry --reads shop.properties,net.yaml,gross.yaml"
 

@@ -38,7 +38,13 @@ MACHINE, HOST = 4, "10.99.0.4"
 NODES = ("10.99.0.1", "10.99.0.2", "10.99.0.3")
 LOGS = INSTALLED / "logs/company"
 PROGRAMS = Path(__file__).parent / "programs"
-_INIT = f"--collector --gateway --ports nacos,skywalking,seata --seata-networks {HOST}"
+CONSOLE, PROVIDER = "https://localhost:9443", f"https://{HOST}:8443"
+EAST = f"{HOST}:7520"
+"""The only node of a second cluster. The sign-on provider borrows its certificate."""
+_INIT = (
+    "--collector --gateway --ports nacos,skywalking,seata,sentinel"
+    f" --seata-networks {HOST} --sentinel-networks {HOST}"
+)
 _NGINX = """\
 daemon off; pid nginx.pid; error_log stderr; events {}
 http {
@@ -117,6 +123,8 @@ class CompanySite:
         self._env = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
         self.admin = ""
         self.run(f"cluster init {' '.join(NODES)} {_INIT}")
+        self.run(f"cluster init {EAST} --out east")
+        self.east = root / "east/node-1"
         self.ca = root / "cluster/operator/ca.pem"
         self.admin = self.ca.with_name("admin.token").read_text().strip()
         self.disk = SmallDisk(root / "disk", "1g")
@@ -125,7 +133,15 @@ class CompanySite:
         stack.callback(self._kill_all)
         self.cluster = Cluster(root, 3, place=self._place)
         for node in self.cluster.nodes.values():
-            node.arguments = ("--config=ss-govern.toml", f"--http-trusted-proxies={HOST}")
+            node.arguments = (
+                "--config=ss-govern.toml",
+                f"--http-trusted-proxies={HOST}",
+                f"--http-public-url={CONSOLE}",
+                f"--sso-issuer={PROVIDER}/realms/company",
+                f"--sso-ca={self.east}/ca.pem",
+                "--sso-client-id=govern",
+                "--sso-roles=reader=/developers",
+            )
         stack.callback(self.cluster.kill)
         self.cluster.start()
         addresses = self.cluster.addresses
