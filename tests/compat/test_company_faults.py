@@ -67,7 +67,7 @@ class Company:
         if any(isinstance(each, WITH_APPLICATIONS) for each in self.parts):
             start_applications(site)
 
-    def do(self, *steps: str) -> None:
+    def do(self, *steps: str, at_once: int = len(PARTS)) -> None:
         """Run some steps of every part, and report all parts that fail."""
 
         def run(part: Part) -> None:
@@ -75,7 +75,7 @@ class Company:
                 getattr(part, step)()
             print(f"{time.strftime('%T')} {self.site.fault}: {type(part).__name__} passed {step}")
 
-        with ThreadPoolExecutor(len(self.parts)) as threads:
+        with ThreadPoolExecutor(at_once) as threads:
             runs = [threads.submit(run, part) for part in self.parts]
         errors = [error for each in runs if (error := each.exception())]
         if self.site.failures:
@@ -91,7 +91,9 @@ def company(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Company]:
     with ExitStack() as stack:
         hosts = enter_network(stack, MACHINE, MACHINE)
         company = Company(CompanySite(hosts, tmp_path_factory.mktemp("company"), stack))
-        company.do("start", "change", "check_repaired")
+        # All parts' commands and JVMs, started together, would starve the nodes on two cores.
+        company.do("start", at_once=3)
+        company.do("change", "check_repaired")
         yield company
 
 

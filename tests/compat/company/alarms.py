@@ -58,7 +58,8 @@ class Alarms(Part):
 
     def _check_lasting_alarm(self) -> None:
         """A fault of the cluster neither resolves it, nor raises an alarm for a running service."""
-        alerts = _alerts() - {"printer down"}
+        # `search` really has no instance for a moment, until it has failed over to the second site.
+        alerts = _alerts() - {"printer down", "search down"}
         assert alerts == {"fastapi errors"}, alerts
 
     def change(self) -> None:
