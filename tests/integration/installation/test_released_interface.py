@@ -1,7 +1,7 @@
 """Programs, scripts, rule files and dashboards that were written for a release keep working.
 
-The folders of 0.5.0 (c3fb523f) and 0.6.0 (09809db6) hold the source of the release, and the rule
-documents of its manual and examples, each with the canonical form that it computed.
+The folders of 0.5.0 (c3fb523f), 0.6.0 (09809db6) and 0.7.0 (22724d8e) hold the release's source,
+and the rule documents of its manual and examples, each with the canonical form that it computed.
 """
 
 from __future__ import annotations
@@ -22,9 +22,10 @@ from support.waiting import wait_until
 from ssgovern.capabilities.rules.checking.documents import check_text
 
 ROOT = Path(__file__).resolve().parents[3]
+VERSIONS = {"7-0.5.0": "0.5.0", "7-0.6.0": "0.6.0", "8": "0.7.0"}
 
 
-@pytest.fixture(scope="module", params=["7-0.5.0", "7-0.6.0"])
+@pytest.fixture(scope="module", params=list(VERSIONS))
 def release(request: pytest.FixtureRequest) -> Path:
     return ROOT / "tests/formats" / request.param
 
@@ -59,7 +60,7 @@ def metric_types(source: Path, data_dir: Path) -> set[str]:
 
 def test_no_public_name_is_gone(release: Path, released: Path) -> None:
     """Exports, arguments, commands, flags, routes, fields of bodies and settings all remain."""
-    version = release.name.partition("-")[2]
+    version = VERSIONS[release.name]
     assert public_names(released) - public_names(ROOT / "src") == {f"version {version}"}
 
 
