@@ -99,8 +99,10 @@ def company(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Company]:
 
 def killed_collector(site: CompanySite, _repairs: ExitStack) -> None:
     """The node starts another collector by itself."""
-    children = psutil.Process(site.cluster.nodes[1].pid).children()
-    [collector] = [each for each in children if "collector" in " ".join(each.cmdline())]
+    # `process_iter` tolerates another child that has just exited, unlike `Process.cmdline`.
+    processes = psutil.process_iter(["ppid", "cmdline"], ad_value=())
+    children = (each for each in processes if each.info["ppid"] == site.cluster.nodes[1].pid)
+    [collector] = [each for each in children if "collector" in " ".join(each.info["cmdline"])]
     collector.kill()
 
 
