@@ -195,6 +195,9 @@ PARTS: dict[str, Message] = {
     "config-publish-request-as-text": pb.PublishConfigRequest(
         item=KEY, version=pb.ConfigVersion(keep=pb.ConfigKeep(as_text=True))
     ),
+    "config-publish-request-edit": pb.PublishConfigRequest(
+        item=KEY, version=pb.ConfigVersion(keep=pb.ConfigKeep(proposal=True))
+    ),
     "config-publish-response-may-warn": pb.PublishConfigResponse(may_warn=True),
     "config-review-request": pb.ReviewConfigRequest(
         namespace="shop",
