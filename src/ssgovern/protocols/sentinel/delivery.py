@@ -24,6 +24,8 @@ class IntervalDelivery:
         self._post = post
         self._claimed = 0, ""
         """The last sequence whose receipt was left in the other collectors, and its collector."""
+        self.has_repeated = False
+        """Whether a collector already had the receipt of one of these intervals."""
 
     async def deliver(
         self, report: pb.TelemetryReport, collectors: Sequence[pb.CollectorAddress]
@@ -43,10 +45,16 @@ class IntervalDelivery:
             for id_ in sorted(available.keys() - {keeper}):
                 # A collector that does not answer must not hold up the figures of all processes.
                 with suppress(SsGovernError):
-                    if (await self._post(available[id_], receipt)).is_repeat:
+                    if await self._send(available[id_], receipt):
                         return True
             self._claimed = report.sequence, keeper
         if self._claimed[1] not in available:
             return False
-        await self._post(available[self._claimed[1]], report)
+        await self._send(available[self._claimed[1]], report)
         return True
+
+    async def _send(self, to: pb.CollectorAddress, report: pb.TelemetryReport) -> bool:
+        """Post a report, and return whether the collector already had its receipt."""
+        is_repeat = (await self._post(to, report)).is_repeat
+        self.has_repeated |= is_repeat
+        return is_repeat

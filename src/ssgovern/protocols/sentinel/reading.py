@@ -51,7 +51,12 @@ class _Process:
     heard_ms: int
     next_interval: int
     delivery: IntervalDelivery
+    unheard_ms: int
+    """First calls before this time should overlap with stored ones. 0 once that is checked."""
     is_read: bool = False
+
+    def __str__(self) -> str:
+        return f"{self.beat.service.service} at {self.beat.address}"
 
 
 class FigureReader:
@@ -114,8 +119,12 @@ class FigureReader:
         # time before it registered, which may have been read from the old port. But if this node
         # has just restarted, that is the likelier reason for a new registration.
         start_ms = now_ms - limits.FIRST_READ_MS
+        unheard_ms = max(self._started_ms, start_ms + limits.INTERVAL_MS)
         if self._started_ms <= start_ms:
             start_ms = min(max(start_ms, beat.registered_ms), now_ms)
+        elif beat.registered_ms < self._started_ms:
+            # It ran during the outage, and may have had calls then even if it has none now.
+            unheard_ms = now_ms + _DAY_MS
         if any(each.beat.service == beat.service for each in beside):
             start_ms = now_ms
             self.warn(
@@ -124,7 +133,8 @@ class FigureReader:
                 " or they return each other's figures"
             )
         first = (start_ms + beat.ahead_ms) // limits.INTERVAL_MS
-        self._processes[beat.address] = _Process(beat, now_ms, first, IntervalDelivery(self._post))
+        delivery = IntervalDelivery(self._post)
+        self._processes[beat.address] = _Process(beat, now_ms, first, delivery, unheard_ms)
         return self._processes[beat.address]
 
     def _is_fresh(self, process: _Process) -> bool:
@@ -132,11 +142,16 @@ class FigureReader:
         return not is_replaced and self._wall_ms() - process.heard_ms < limits.FRESH_MS
 
     async def _follow(self, process: _Process) -> None:
-        who = f"{process.beat.service.service} at {process.beat.address}"
+        who = str(process)
         try:
             while self._is_fresh(process):
                 its_ms = self._wall_ms() + process.beat.ahead_ms
                 oldest = (its_ms - limits.BEHIND_MS_MAX) // limits.INTERVAL_MS
+                if process.next_interval < oldest:
+                    self.warn(
+                        f"the figures of {who} have a gap: they could not be read or stored"
+                        f" for {limits.BEHIND_MS_MAX // 60_000} minutes"
+                    )
                 process.next_interval = interval = max(process.next_interval, oldest)
                 if (wait_ms := (interval + 1) * limits.INTERVAL_MS + limits.SETTLE_MS - its_ms) > 0:
                     await asyncio.sleep(min(wait_ms, limits.FRESH_MS) / 1000)
@@ -177,7 +192,19 @@ class FigureReader:
             rules=counts,
         )
         collectors = await self._telemetry.collectors(self._context.backend.cluster_client)
-        return await process.delivery.deliver(report, collectors)
+        is_stored = await process.delivery.deliver(report, collectors)
+        self._check_first_calls(process, start_ms - ahead_ms)
+        return is_stored
+
+    def _check_first_calls(self, process: _Process, called_ms: int) -> None:
+        """Warn if the first calls read from a port do not continue the stored ones."""
+        if called_ms < process.unheard_ms and not process.delivery.has_repeated:
+            self.warn(
+                f"the figures of {process} may have a gap: no node has stored calls from that port"
+                f" for {limits.FIRST_READ_MS // 60_000} minutes. If the application had another"
+                " command port in that time, some of its calls are counted twice instead"
+            )
+        process.unheard_ms = 0
 
     async def _services_in(self, namespace: str) -> set[str]:
         read_ms, names = self._services.get(namespace, (0, set()))

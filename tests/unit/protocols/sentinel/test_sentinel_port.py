@@ -183,20 +183,24 @@ def test_an_interval_is_stored_once_whichever_collectors_are_up(collectors: Coll
     asyncio.run(run())
 
 
-def _reader(collectors: Any, uptime_ms: int = 3_600_000) -> FigureReader:
+def _reader(
+    collectors: Any,
+    uptime_ms: int = 3_600_000,
+    clock: Callable[[], int] = lambda: START_MS + 35_000,
+) -> FigureReader:
     async def services(**_: object) -> list[object]:
         return []
 
     async def registry(_: str) -> object:
         return SimpleNamespace(services=services)
 
-    now_ms = START_MS + 35_000 - uptime_ms
+    ago_ms = uptime_ms
     backend = SimpleNamespace(
-        runtime=SimpleNamespace(wall_ms=lambda: now_ms),
+        runtime=SimpleNamespace(wall_ms=lambda: clock() - ago_ms),
         cluster_client=SimpleNamespace(registry=registry),
     )
     reader = FigureReader(SimpleNamespace(backend=backend), collectors)  # type: ignore[arg-type]
-    now_ms += uptime_ms
+    ago_ms = 0
     return reader
 
 
@@ -232,8 +236,21 @@ def test_two_nodes_read_a_process_with_one_kind_of_request(
     assert "is skipped: its status is not 200" in caplog.text
 
 
-def test_a_restarted_node_reads_the_calls_of_its_outage(collectors: Collectors) -> None:
-    """Regression: the node skipped them, because the application had registered again since."""
+@pytest.mark.parametrize(
+    ("uptime_ms", "registered_ms", "warns"),
+    [(10_000, START_MS + 30_000, True), (30_000, START_MS + 30_000, False), (30_000, 0, True)],
+)
+def test_a_restarted_node_reads_the_calls_of_its_outage(
+    collectors: Collectors,
+    caplog: pytest.LogCaptureFixture,
+    uptime_ms: int,
+    registered_ms: int,
+    warns: bool,
+) -> None:
+    """Regression: the node skipped them, because the application had registered again since.
+
+    It suspects earlier calls only if the application ran before the node started.
+    """
 
     async def answer(request: asyncio.StreamReader, out: asyncio.StreamWriter) -> None:
         await request.readuntil(b"\r\n\r\n")
@@ -242,15 +259,85 @@ def test_a_restarted_node_reads_the_calls_of_its_outage(collectors: Collectors) 
 
     async def run() -> None:
         async with await asyncio.start_server(answer, "127.0.0.1") as command:
-            reader = _reader(collectors, uptime_ms=10_000)
-            task = asyncio.create_task(reader.run())
+            reader = _reader(collectors, uptime_ms)
             address = Address(*command.sockets[0].getsockname())
-            reader.on_heartbeat(Heartbeat(SHOP, address, 0, START_MS + 30_000))
-            await until(lambda: collectors.passed() == 5)
-            task.cancel()
-            await asyncio.wait([task])
+            reader.on_heartbeat(Heartbeat(SHOP, address, 0, registered_ms))
+            await _read_until(reader, lambda: collectors.passed() == 5)
 
     asyncio.run(run())
+    assert ("may have a gap" in caplog.text) == warns
+
+
+async def _steady_calls(request: asyncio.StreamReader, out: asyncio.StreamWriter) -> None:
+    """Answer as an application that has had one call in every interval."""
+    with closing(out):
+        start_ms = int((await request.readuntil(b"\r\n\r\n")).split(b"=")[1].split(b"&")[0])
+        out.write(f"HTTP/1.0 200 OK\r\n\r\n{start_ms}|/a|1|0|1|0|1\n".encode())
+
+
+async def _read_until(reader: FigureReader, is_done: Callable[[], bool]) -> None:
+    task = asyncio.create_task(reader.run())
+    await until(is_done)
+    task.cancel()
+    await asyncio.wait([task])
+
+
+@pytest.mark.parametrize(
+    ("outage_s", "port", "uptime_ms", "total", "warnings"),
+    [
+        pytest.param(60, 0, 1_000, 9, 0, id="a short outage"),
+        pytest.param(300, 0, 1_000, 15, 1, id="a long outage"),
+        pytest.param(300, 0, 3_600_000, 15, 1, id="a late move to another node"),
+        pytest.param(60, 1, 1_000, 15, 1, id="another command port"),
+    ],
+)
+def test_a_node_says_when_it_cannot_continue_the_stored_figures(
+    collectors: Collectors,
+    caplog: pytest.LogCaptureFixture,
+    *,
+    outage_s: int,
+    port: int,
+    uptime_ms: int,
+    total: int,
+    warnings: int,
+) -> None:
+    """Regression: a gap, and calls that were counted twice, left no word in the log."""
+
+    async def run() -> None:
+        async with (
+            await asyncio.start_server(_steady_calls, "127.0.0.1") as one,
+            await asyncio.start_server(_steady_calls, "127.0.0.1") as other,
+        ):
+            ports = [Address(*each.sockets[0].getsockname()) for each in (one, other)]
+            beat = Heartbeat(SHOP, ports[0], 0, START_MS - 1000 * outage_s)
+            before = _reader(collectors, clock=lambda: beat.registered_ms + 35_000)
+            before.on_heartbeat(beat)
+            await _read_until(before, lambda: collectors.passed() == 3)
+            after = _reader(collectors, uptime_ms)
+            after.on_heartbeat(beat._replace(address=ports[port]))
+            await _read_until(after, lambda: collectors.passed() == total)
+
+    asyncio.run(run())
+    assert caplog.text.count("may have a gap") == warnings
+
+
+def test_a_node_that_is_too_far_behind_says_what_it_skips(
+    collectors: Collectors, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Regression: after a long outage of the collectors, it skipped the oldest calls in silence."""
+
+    async def run() -> None:
+        async with await asyncio.start_server(_steady_calls, "127.0.0.1") as command:
+            now_ms = START_MS - limits.BEHIND_MS_MAX
+            reader = _reader(collectors, clock=lambda: now_ms)
+            beat = Heartbeat(SHOP, Address(*command.sockets[0].getsockname()), 0, now_ms)
+            reader.on_heartbeat(beat)
+            now_ms = START_MS + 35_000
+            reader.on_heartbeat(beat)
+            await _read_until(reader, lambda: collectors.passed() == 60)
+
+    asyncio.run(run())
+    assert caplog.text.count("have a gap: they could not be read or stored for 10 minutes") == 1
 
 
 def test_one_address_has_a_bounded_number_of_ports(caplog: pytest.LogCaptureFixture) -> None:
