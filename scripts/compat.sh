@@ -8,6 +8,8 @@ cd "$(dirname "$0")/.."
 files=tests/compat
 [ -z "${AREA:-}" ] || files=$(.venv/bin/python scripts/areas.py --compat "$AREA")
 
+# The builds are too short to repay the JVM's optimizing compiler.
+export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1"
 .venv/bin/python tests/compat/install.py
 .venv/bin/python tests/compat/install_telemetry.py
 .venv/bin/python tests/compat/install_registries.py
