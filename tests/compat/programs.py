@@ -99,6 +99,16 @@ class Program:
         self._process.wait()
 
 
+def rotate_logs(folder: Path, site: str) -> None:
+    """Give a new site an empty folder. Keep the old logs, because a failure starts a new site."""
+    earlier = folder.with_name(f"before-{site}")
+    if earlier.exists():
+        shutil.rmtree(earlier)
+    if folder.exists():
+        folder.rename(earlier)
+    folder.mkdir(parents=True)
+
+
 def ports_in(line: str) -> set[int]:
     """Return the ports in a printed list of instances, which must all be on 127.0.0.1."""
     return {int(address.removeprefix("127.0.0.1:")) for address in line.split()}

@@ -9,7 +9,6 @@ import json
 import os
 import secrets
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -25,7 +24,7 @@ import dns.exception
 import dns.resolver
 from eight_faults import WAIT_S_MAX
 from pages import INSTALLED, ROOT
-from programs import Program
+from programs import Program, rotate_logs
 from stock_applications import ALL, Application
 from stock_guards import BREAKER, LEDGER_PORT, Ledger, assert_breaker_acts, assert_limit_acts
 from stock_watch import CALLS, Watch, fetch, repeat
@@ -136,8 +135,7 @@ class StockSite:
         self.watches = {"dns": Watch(), "gateway": Watch()}
         self._changes = 0
         self._balanced: set[int] = set()
-        shutil.rmtree(LOGS, ignore_errors=True)
-        LOGS.mkdir(parents=True)
+        rotate_logs(LOGS, root.name)
         admin = new_token(secrets.token_bytes)
         self.secrets = {"admin": admin.text, "cluster": secrets.token_hex(16)}
         self._start_cluster(f"--access-admin-token-hash={admin.id}:{admin.hash.hex()}")

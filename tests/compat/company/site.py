@@ -8,7 +8,6 @@ from __future__ import annotations
 import json
 import os
 import shlex
-import shutil
 import ssl
 import subprocess
 import sys
@@ -24,7 +23,7 @@ import httpx
 import psutil
 from eight_faults import WAIT_S_MAX
 from pages import INSTALLED
-from programs import Program
+from programs import Program, rotate_logs
 from stock_watch import fetch, repeat
 from support.clusters import Cluster, is_whole
 from support.disks import SmallDisk
@@ -118,8 +117,7 @@ class CompanySite:
         """During `prepare`, the name of the coming fault."""
         self.failures: list[str] = []
         """What the checks of `keep_checking` have found."""
-        shutil.rmtree(LOGS, ignore_errors=True)
-        LOGS.mkdir(parents=True)
+        rotate_logs(LOGS, root.name)
         self._env = {"PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
         self.admin = ""
         self.run(f"cluster init {' '.join(NODES)} {_INIT}")
