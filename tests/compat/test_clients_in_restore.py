@@ -1,7 +1,8 @@
-"""Real clients of Nacos and Eureka return to a restored node before their service's provider."""
+"""Real clients of Nacos and Eureka return to a node that cannot give them their list yet."""
 
 from __future__ import annotations
 
+import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
@@ -53,3 +54,31 @@ def test_no_client_drops_a_running_instance_or_lists_a_dead_one(tmp_path: Path) 
 
         node.register("orders", NEW, NEWEST)
         until_all(views, {*own, NEW, NEWEST})
+
+
+@pytest.mark.timeout(600)
+def test_nacos_clients_recover_from_a_failed_subscription_and_registration(tmp_path: Path) -> None:
+    """Regression: the Go client asks once after reconnecting, and then kept its list for good."""
+    nacos = nacos_port()
+    with ExitStack() as stack:
+        address = f"127.0.0.1:{nacos}"
+        terminals = stack.enter_context(Terminals("redo", tmp_path, NACOS_ADDR=address))
+        process = NodeProcess(tmp_path / "node", log=terminals.logs / "node.log")
+        stack.callback(process.kill)
+        node = RestoredNode(process, f"--nacos-port={nacos}")
+        with ssgovern.blocking.connect(process.address, timeout=START_S_MAX) as registry:
+            registry.configuration.publish("orders.properties", "greeting=hello")
+        examples = [each for each in PRESENT if each.protocol == "nacos"]
+        programs = {e.section: terminals.start(e.folder, e.section) for e in examples}
+        own = {each.port for each in examples}
+        views = {name: lambda p=each: ports_in(p.last("orders")) for name, each in programs.items()}
+        until_all(views, own, START_S_MAX)
+
+        process.kill()
+        # Without the old leases, a listed instance proves a new registration.
+        process.data_dir = tmp_path / "empty"
+        process.launcher = (sys.executable, str(Path(__file__).with_name("failing_redo.py")))
+        node.start()
+        node.register("orders", NEW)
+        until_all(views, {*own, NEW})
+        assert "failing subscribe" in process.said()

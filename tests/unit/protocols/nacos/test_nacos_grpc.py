@@ -7,6 +7,7 @@ import hashlib
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import grpc
 import pytest
@@ -27,7 +28,7 @@ from support.nodes import serving
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
-from ssgovern.errors import DeadlineExceededError
+from ssgovern.errors import DeadlineExceededError, LimitExceededError, UnavailableError
 from ssgovern.protocols.nacos import limits as nacos_limits
 from ssgovern.protocols.nacos.grpc import holdings, server
 from ssgovern.protocols.nacos.grpc.session import NacosSession
@@ -37,6 +38,7 @@ from ssgovern.sdk.client.operating.subscribers import Delivery
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter
 from ssgovern.server.api.foreign.port_loads import PortLoads
+from ssgovern.server.api.foreign.topic_cache import CachedTopic, ListWithheldError
 from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb.peer_pb2 import PortLoad
@@ -318,6 +320,36 @@ def test_a_subscriber_that_saw_a_passing_change_is_corrected(
             await early.deregister("orders", 1001)
             assert len(seen["serviceInfo"]["hosts"]) == 1
             assert (await late.until_pushed([]))["lastRefTime"] > seen["serviceInfo"]["lastRefTime"]
+
+    with_nacos(tmp_path, body)
+
+
+@pytest.mark.parametrize("type_", ["SubscribeService", "Instance", "BatchInstance"])
+def test_a_go_client_is_made_to_repeat_a_request_that_may_succeed_later(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, type_: str
+) -> None:
+    """Regression: it kept an old list for good. Other clients and errors need no reconnection."""
+    monkeypatch.setattr(nacos_limits, "NACOS_GO_REDO_MS", 0)
+    monkeypatch.setattr(nacos_limits, "NACOS_ACKNOWLEDGE_MS", 100)
+    monkeypatch.setattr(nacos_limits, "NACOS_IDLE_MS", 600_000)
+    go, instance = "Nacos-Go-Client:v2.3.5", {"ip": "127.0.0.2", "port": 1001}
+    fields = {"subscribe": True, "type": "registerInstance", "instance": instance}
+    spared = (JAVA, UnavailableError), (go, LimitExceededError), (go, ListWithheldError)
+
+    async def body(served: Served) -> None:
+        async with AsyncExitStack() as stack:
+            clients = []
+            for version, error in (*spared, (go, UnavailableError)):
+                for owner, name in ((CachedTopic, "load"), (InstanceWriter, "register")):
+                    monkeypatch.setattr(owner, name, AsyncMock(side_effect=error("not now")))
+                client = await stack.enter_async_context(connected(served.ports["nacos"], version))
+                asked = {**fields, "serviceName": f"s{len(clients)}", "instances": [instance]}
+                assert (await client.ask(f"{type_}Request", **asked))["message"] == "not now"
+                clients.append(client)
+            with pytest.raises(grpc.aio.AioRpcError):
+                await asyncio.wait_for(clients.pop().pushed(), 60)
+            for each in clients:
+                await each.ok("HealthCheckRequest")
 
     with_nacos(tmp_path, body)
 

@@ -18,6 +18,7 @@ from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
     PermissionDeniedError,
+    Retry,
     SsGovernError,
     UnauthenticatedError,
 )
@@ -35,7 +36,7 @@ from ssgovern.protocols.nacos.shared import NacosParts
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.http import json_bytes
-from ssgovern.server.api.foreign.topic_cache import CacheFullError
+from ssgovern.server.api.foreign.topic_cache import CacheFullError, ListWithheldError
 from ssgovern.server.api.http.problems import STATUSES
 
 log = logging.getLogger("ssgovern.nacos")
@@ -47,6 +48,8 @@ _ERROR = "ErrorResponse"
 _DUBBO_PROBE = "Dubbo-Nacos-Test"
 """The item and the service that Dubbo reads to test a connection. It does not start if denied."""
 _REGISTER, _DEREGISTER = "registerInstance", "deregisterInstance"
+_REDONE = ("SubscribeServiceRequest", "InstanceRequest", "BatchInstanceRequest")
+"""The requests that the Go client sends once on each connection, even if they fail."""
 _ALWAYS_PRESENT: Mapping[str, Mapping[str, object]] = {
     "ConfigQueryResponse": {"lastModified": 0, "beta": False},
     "ConfigChangeBatchListenResponse": {"changedConfigs": []},
@@ -179,6 +182,10 @@ class GrpcRequests:
             session.was_sent_away = session.keeps_lease = True
             return self._failure(_ERROR, request_id, _UNREGISTERED, error.message)
         if isinstance(error, SsGovernError):
+            needs_redo = error.retry is not Retry.NEVER and not isinstance(error, ListWithheldError)
+            if needs_redo and session.is_go and payload.type in _REDONE:
+                # It sends them one by one. Each failure moves the time, so that all get their turn.
+                session.redo_s = self._loop.time() + limits.NACOS_GO_REDO_MS / 1000.0
             is_absent = isinstance(error, NotFoundError) and payload.type == "ConfigQueryRequest"
             code = _NO_ITEM if is_absent else STATUSES[error.code]
             return self._failure(type_, request_id, code, error.message)

@@ -258,14 +258,19 @@ class GrpcConnection(TcpConnection):
         self._flush()
 
     def needs_timer(self, idle_since_s: float) -> bool:
-        """Whether the client has been silent since then, or has pushes or bytes pending."""
-        has_pushes = self.session is not None and self.session.unacknowledged > 0
-        return has_pushes or self._counted_bytes > 0 or self._received_s <= idle_since_s
+        """Whether the client has been silent since then, or has pushes, bytes or a redo pending."""
+        session = self.session
+        is_owed = session is not None and (session.unacknowledged > 0 or session.redo_s is not None)
+        return is_owed or self._counted_bytes > 0 or self._received_s <= idle_since_s
 
     def on_time(self, now_s: float) -> None:
-        """Repeat overdue pushes, probe a silent client, and close a dead one."""
+        """Repeat overdue pushes, probe a silent client, and close one that is dead or must redo."""
         # Queued input may hold the acknowledgements.
         if self.session is not None and self not in self._grpc.reads.waiting:
+            if self.session.redo_s is not None and now_s >= self.session.redo_s:
+                self.session.keeps_lease = True
+                self.close("the client must repeat a subscription or registration that has failed")
+                return
             self.session.repeat_overdue(now_s)
         if self._counted_bytes:
             self._flush()

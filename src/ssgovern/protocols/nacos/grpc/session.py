@@ -49,12 +49,13 @@ class NacosSession:
         """Unique in the cluster."""
         self.is_python = "python" in client_version.lower()
         self.is_java = client_version.startswith("Nacos-Java-Client")
+        self.is_go = client_version.startswith("Nacos-Go-Client")
         version = (
             tuple(map(int, found.groups())) if (found := _VERSION.search(client_version)) else ()
         )
         self.may_reconnect_twice = self.is_python and version >= (3, 2)
         """Whether both a broken stream and a failed health check start a reconnection."""
-        self.applies_responses = client_version.startswith("Nacos-Go-Client") and version >= (2, 1)
+        self.applies_responses = self.is_go and version >= (2, 1)
         """Whether it uses the list in a subscription's response even after a reconnection.
 
         The clients for Java and Python then ignore the response, and wait for a push.
@@ -72,6 +73,8 @@ class NacosSession:
         """Whether the node made the client reconnect, so that a close is no sign of its death."""
         self.settled_s = 0.0
         """Until then, the client may switch connections again, and must have no request pending."""
+        self.redo_s: float | None = None
+        """When to close the session, because only that makes the client repeat a failed request."""
         self.send = send
         self._close = close
         self._by_topic: dict[Hashable, _InFlight] = {}

@@ -284,6 +284,10 @@ class CacheFullError(OverloadedError):
     """The node cannot follow another topic, though another node may."""
 
 
+class ListWithheldError(UnavailableError):
+    """A list is withheld after a restore. A subscription to it is still in force."""
+
+
 @dataclass(slots=True)
 class _Room:
     """The counts that limit a cache, which its views for the ports share."""
@@ -575,9 +579,9 @@ class TopicCache(Generic[M]):
                     self._drop(each)
 
 
-def restoring_error() -> UnavailableError:
+def restoring_error() -> ListWithheldError:
     """Return the error for a list that is withheld after a restore."""
-    return UnavailableError(
+    return ListWithheldError(
         "the cluster was just restored from a backup, and instances are still registering again:"
         f" keep your list, and retry within {limits.RESTORE_GRACE_MS // 1000} s"
     )
