@@ -14,8 +14,8 @@ NACOS_PATIENCE_MS = 3_000
 """The clients' timeout for a request. One that has been queued for longer is rejected."""
 NACOS_REDO_MS = 3_000
 """The time after reconnecting within which a client registers and subscribes again."""
-NACOS_GO_REDO_MS = 10_000
-"""How long after its last failed subscription or registration a Go client is made to reconnect."""
+NACOS_FORCED_REDO_MS = 10_000
+"""A client that does not repeat failed requests must reconnect this long after the last one."""
 NACOS_COLD_MS = 60_000
 """For this long after the port has opened, first requests may be slow."""
 NACOS_PYTHON_PAUSE_MS = 1_000

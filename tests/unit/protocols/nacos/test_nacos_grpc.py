@@ -324,22 +324,29 @@ def test_a_subscriber_that_saw_a_passing_change_is_corrected(
     with_nacos(tmp_path, body)
 
 
-@pytest.mark.parametrize("type_", ["SubscribeService", "Instance", "BatchInstance"])
-def test_a_go_client_is_made_to_repeat_a_request_that_may_succeed_later(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, type_: str
+@pytest.mark.parametrize(
+    ("type_", "library"),
+    [
+        ("SubscribeService", "Nacos-Go-Client:v2.3.5"),
+        ("BatchInstance", "Nacos-Python-Client:v2.0.0"),
+        ("Instance", "Nacos-Java-Client:v2.0.2"),
+    ],
+)
+def test_a_client_that_asks_once_is_made_to_repeat_a_failed_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, type_: str, library: str
 ) -> None:
     """Regression: it kept an old list for good. Other clients and errors need no reconnection."""
-    monkeypatch.setattr(nacos_limits, "NACOS_GO_REDO_MS", 0)
+    monkeypatch.setattr(nacos_limits, "NACOS_FORCED_REDO_MS", 0)
     monkeypatch.setattr(nacos_limits, "NACOS_ACKNOWLEDGE_MS", 100)
     monkeypatch.setattr(nacos_limits, "NACOS_IDLE_MS", 600_000)
-    go, instance = "Nacos-Go-Client:v2.3.5", {"ip": "127.0.0.2", "port": 1001}
+    instance = {"ip": "127.0.0.2", "port": 1001}
     fields = {"subscribe": True, "type": "registerInstance", "instance": instance}
-    spared = (JAVA, UnavailableError), (go, LimitExceededError), (go, ListWithheldError)
+    spared = (JAVA, UnavailableError), (library, LimitExceededError), (library, ListWithheldError)
 
     async def body(served: Served) -> None:
         async with AsyncExitStack() as stack:
             clients = []
-            for version, error in (*spared, (go, UnavailableError)):
+            for version, error in (*spared, (library, UnavailableError)):
                 for owner, name in ((CachedTopic, "load"), (InstanceWriter, "register")):
                     monkeypatch.setattr(owner, name, AsyncMock(side_effect=error("not now")))
                 client = await stack.enter_async_context(connected(served.ports["nacos"], version))

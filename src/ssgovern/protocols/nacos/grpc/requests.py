@@ -49,7 +49,7 @@ _DUBBO_PROBE = "Dubbo-Nacos-Test"
 """The item and the service that Dubbo reads to test a connection. It does not start if denied."""
 _REGISTER, _DEREGISTER = "registerInstance", "deregisterInstance"
 _REDONE = ("SubscribeServiceRequest", "InstanceRequest", "BatchInstanceRequest")
-"""The requests that the Go client sends once on each connection, even if they fail."""
+"""The requests that a client sends again after it has reconnected."""
 _ALWAYS_PRESENT: Mapping[str, Mapping[str, object]] = {
     "ConfigQueryResponse": {"lastModified": 0, "beta": False},
     "ConfigChangeBatchListenResponse": {"changedConfigs": []},
@@ -183,9 +183,9 @@ class GrpcRequests:
             return self._failure(_ERROR, request_id, _UNREGISTERED, error.message)
         if isinstance(error, SsGovernError):
             needs_redo = error.retry is not Retry.NEVER and not isinstance(error, ListWithheldError)
-            if needs_redo and session.is_go and payload.type in _REDONE:
+            if needs_redo and session.asks_once and payload.type in _REDONE:
                 # It sends them one by one. Each failure moves the time, so that all get their turn.
-                session.redo_s = self._loop.time() + limits.NACOS_GO_REDO_MS / 1000.0
+                session.redo_s = self._loop.time() + limits.NACOS_FORCED_REDO_MS / 1000.0
             is_absent = isinstance(error, NotFoundError) and payload.type == "ConfigQueryRequest"
             code = _NO_ITEM if is_absent else STATUSES[error.code]
             return self._failure(type_, request_id, code, error.message)

@@ -49,17 +49,20 @@ class NacosSession:
         """Unique in the cluster."""
         self.is_python = "python" in client_version.lower()
         self.is_java = client_version.startswith("Nacos-Java-Client")
-        self.is_go = client_version.startswith("Nacos-Go-Client")
+        is_go = client_version.startswith("Nacos-Go-Client")
         version = (
             tuple(map(int, found.groups())) if (found := _VERSION.search(client_version)) else ()
         )
         self.may_reconnect_twice = self.is_python and version >= (3, 2)
         """Whether both a broken stream and a failed health check start a reconnection."""
-        self.applies_responses = self.is_go and version >= (2, 1)
+        self.applies_responses = is_go and version >= (2, 1)
         """Whether it uses the list in a subscription's response even after a reconnection.
 
         The clients for Java and Python then ignore the response, and wait for a push.
         """
+        is_old = (self.is_python and version < (3, 0)) or (self.is_java and version == (2, 0))
+        self.asks_once = is_go or is_old
+        """Whether it may subscribe and register only once on a connection, even if that fails."""
         self.client = client
         self.next_naming_s = 0.0
         """When to look again for the application of a client that has no name."""
