@@ -361,6 +361,21 @@ def test_a_client_that_asks_once_is_made_to_repeat_a_failed_request(
     with_nacos(tmp_path, body)
 
 
+def test_health_checks_without_a_session_fail_in_the_end(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: the Python client 2.x takes any 3xx for health, and never reconnected."""
+
+    async def body(served: Served) -> None:
+        async with connected(served.ports["nacos"], None) as client:
+            for grace_ms, code in ((600_000, 301), (0, 410)):
+                monkeypatch.setattr(nacos_limits, "NACOS_PYTHON_SETUP_MS_MAX", grace_ms)
+                assert (await client.ask("HealthCheckRequest"))["errorCode"] == code
+            assert (await client.ask("ServiceListRequest"))["errorCode"] == 301
+
+    with_nacos(tmp_path, body)
+
+
 def test_a_capped_weight_is_logged(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
     """The registration succeeds, and the warning names the service."""
 

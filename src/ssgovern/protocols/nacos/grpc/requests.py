@@ -42,7 +42,7 @@ from ssgovern.server.api.http.problems import STATUSES
 log = logging.getLogger("ssgovern.nacos")
 
 _NO_ITEM, _UNREGISTERED, _NO_HANDLER, _FORBIDDEN, _BUG, _UNPARSABLE = 300, 301, 302, 403, 500, 502
-_OVERLOADED = 503
+_GONE, _OVERLOADED = 410, 503
 _SUCCESS = "2xx"
 _ERROR = "ErrorResponse"
 _DUBBO_PROBE = "Dubbo-Nacos-Test"
@@ -124,6 +124,11 @@ class GrpcRequests:
         """Return an error after which a client that is still waiting repeats its request."""
         reason = "this node is overloaded: try again"
         return self._failure(_ERROR, payload.body.text("requestId"), _OVERLOADED, reason)
+
+    def fail_health_check(self, payload: Payload) -> bytes:
+        """Return an error that makes the Python client reconnect. It takes a 301 for health."""
+        reason = "this connection has no session: reconnect"
+        return self._failure(_ERROR, payload.body.text("requestId"), _GONE, reason)
 
     def answer(
         self,

@@ -372,6 +372,11 @@ class GrpcConnection(TcpConnection):
         )
 
     def _dispatch(self, payload: Payload, session: NacosSession | None) -> bytes | Later:
+        if session is None and payload.type == "HealthCheckRequest":
+            # gRPC has reconnected by itself. A client that knows of it has left by now.
+            age_s = self._grpc.loop.time() - self.opened_s
+            if age_s >= nacos_limits.NACOS_PYTHON_SETUP_MS_MAX / 1000.0:
+                return self._grpc.requests.fail_health_check(payload)
         return self._grpc.requests.answer(
             payload, self.address, session, is_tls=self.is_tls, on_caller=self._on_caller
         )
