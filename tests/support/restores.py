@@ -58,6 +58,7 @@ class RestoredNode:
         self._instance("PATCH", service, port, {"enabled": False})
 
     def back_up(self) -> None:
+        self._backup.unlink(missing_ok=True)
         done = run_forked("backup", str(self._backup), "-s", self.node.address)
         assert done.returncode == 0, done.stderr
 

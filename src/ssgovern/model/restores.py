@@ -5,7 +5,8 @@ restore marks each instance that had an owner as *unclaimed*: it is unhealthy, a
 lease that nobody can renew. Its owner claims it by registering again, or else it expires with that
 lease. Until then, the list that a subscriber already has is better than the cluster's.
 
-Invariant: an instance that an operator has disabled is never kept in traffic.
+Invariant: an instance that an operator disables stays in traffic only at a subscriber that cannot
+merge lists, and only while the cluster's list would leave that subscriber nothing to call.
 """
 
 from __future__ import annotations
@@ -28,11 +29,21 @@ def is_unclaimed(instance: Instance) -> bool:
 def awaits_owners(listed: Collection[Instance]) -> bool:
     """Whether to withhold a list from a subscriber that would replace its own list with it.
 
-    A list that takes an instance out of traffic on purpose must reach the subscriber.
+    An incomplete list is sent if an instance may have been taken out of traffic since the restore,
+    unless the subscriber would then have no instance at all.
     """
-    if any(not each.enabled or each.status is Status.STOPPING for each in listed):
+    missing = [each for each in listed if is_unclaimed(each) and not _is_withdrawn(each)]
+    available = sum(each.available for each in listed)
+    if len(missing) <= available:
         return False
-    return sum(map(is_unclaimed, listed)) > sum(each.available for each in listed)
+    # A restore gives every unclaimed instance the revision that its service had in the backup.
+    backup_revision = min(each.revision for each in missing)
+    is_urgent = any(_is_withdrawn(each) and each.revision > backup_revision for each in listed)
+    return not (is_urgent and available)
+
+
+def _is_withdrawn(instance: Instance) -> bool:
+    return not instance.enabled or instance.status is Status.STOPPING
 
 
 class KeptInstances:

@@ -49,6 +49,13 @@ class Shop(RestoredNode):
     def get(self, protocol: str, path: str) -> Any:
         return self.request("GET", f"http://127.0.0.1:{self.ports[protocol]}{path}")
 
+    def poll(self, applied: str) -> Any:
+        """Ask for `orders` as the starter does, with the tag of the list that it has."""
+        body = {"id": f"program-{applied:0>8}", "name": "web"}
+        asked = body | {"services": [{"service": "orders", "applied": applied}]}
+        path = "/api/v1/namespaces/default/following/default?wait=1s"
+        return self.request("POST", path, asked).raise_for_status().json()["services"]
+
 
 @pytest.fixture
 def shop(tmp_path: Path) -> Iterator[Shop]:
@@ -168,28 +175,54 @@ def test_the_other_ports_withhold_a_list_until_an_operator_disables_an_instance(
     """Consul, DNS, ZooKeeper and the starter's poll answer as in an outage until then."""
     shop.restore()
     shop.register("orders", 91)
-
-    def poll(applied: str) -> Any:
-        body = {"id": f"program-{applied:0>8}", "name": "web"}
-        asked = body | {"services": [{"service": "orders", "applied": applied}]}
-        path = "/api/v1/namespaces/default/following/default?wait=1s"
-        return shop.request("POST", path, asked).raise_for_status().json()["services"]
-
     zookeeper = KazooClient(f"127.0.0.1:{shop.ports['zookeeper']}", timeout=40)
     zookeeper.start(60)
     try:
         children = zookeeper.get_children_async("/services/orders")
         assert shop.get("consul", "/v1/health/service/orders?passing").is_server_error
-        wait_until(lambda: bool(poll("")))
-        assert (poll("earlier"), children.ready()) == ([], False)
+        wait_until(lambda: bool(shop.poll("")))
+        assert (shop.poll("earlier"), children.ready()) == ([], False)
         shop.disable("orders", 81)
         assert children.get(timeout=60) == ["127.0.0.1:91"]
     finally:
         zookeeper.stop()
         zookeeper.close()
-    assert [each["port"] for each in poll("earlier")[0]["instances"] if each["healthy"]] == [91]
+    polled = shop.poll("earlier")[0]["instances"]
+    assert [each["port"] for each in polled if each["healthy"]] == [91]
     listed = shop.get("consul", "/v1/health/service/orders?passing").json()
     assert [each["Service"]["Port"] for each in listed] == [91]
+
+
+@pytest.mark.parametrize("returning", [(), (94,), (91,)], ids=["nobody", "disabled", "one"])
+def test_an_instance_that_the_backup_has_disabled_releases_no_list(
+    shop: Shop, returning: tuple[int, ...]
+) -> None:
+    """No port takes it for an operator's new decision, and sends a list without the others."""
+    shop.register("orders", 94)
+    shop.disable("orders", 94)
+    shop.back_up()
+    shop.restore()
+    shop.register("orders", *returning)
+
+    consul = partial(shop.get, "consul", "/v1/health/service/orders?passing")
+    assert "just restored" in consul().text
+    assert (
+        "just restored" in shop.get("nacos", "/nacos/v1/ns/instance/list?serviceName=orders").text
+    )
+    wait_until(lambda: bool(shop.poll("")))
+    assert shop.poll("earlier") == []
+
+    shop.register("orders", 91, 92)
+    wait_until(lambda: consul().is_success)
+    assert [each["Service"]["Port"] for each in consul().json()] == [91, 92]
+
+
+def test_an_operator_can_disable_a_whole_service(shop: Shop) -> None:
+    """A list with nothing to call is sent once no enabled instance is missing."""
+    shop.restore()
+    for port in OLD:
+        shop.disable("orders", port)
+    assert shop.get("consul", "/v1/health/service/orders?passing").json() == []
 
 
 def test_dns_fails_instead_of_answering_that_a_service_has_no_address(shop: Shop) -> None:

@@ -114,7 +114,11 @@ def test_a_restore_keeps_the_data_under_new_epochs() -> None:
     for before, after in zip(old.states, new.states, strict=True):
         after.validate()
         was, now = (list(read_instances(e.encoded for e in s.entries())) for s in (before, after))
-        assert now == [replace(e, healthy=False, lease_ms=limits.RESTORE_GRACE_MS) for e in was]
+        revisions = [before.services[e.key].revision for e in before.entries()]
+        assert now == [
+            replace(each, healthy=False, lease_ms=limits.RESTORE_GRACE_MS, revision=revision)
+            for each, revision in zip(was, revisions, strict=True)
+        ]
     assert list(new.states[SHARD].owned) == [RESTORE_LEASE]
     assert new.states[SHARD].position == LogPosition(EPOCH, 4)
     identity = identities.read(machine.open_disk(NEW))

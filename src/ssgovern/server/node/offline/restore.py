@@ -144,6 +144,8 @@ def _mark_unclaimed(state: ShardState) -> None:
             instance.ClearField("checks")
             instance.unhealthy, instance.failing = True, False
             instance.lease_ms = limits.RESTORE_GRACE_MS
+            # `awaits_owners` tells later changes from the backup's by this revision.
+            instance.revision = service.revision
             service.instances[entry.id] = entry_of(entry.key, instance, RESTORE_LEASE, b"")
             service.owners.pop(entry.id, None)
 
