@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # `make compat`: install the programs of examples/clients in .compat/, and test them.
 # Arguments go to pytest, and AREA selects the tests of one area. Without either, the long trials
-# that `make test-all` leaves out run too.
+# that `make test-all` leaves out run too, and WORKERS files run at a time.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -22,24 +22,36 @@ export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1"
 .venv/bin/python tests/compat/install_tls.py
 .venv/bin/python tests/compat/install_stock.py
 
-if [ -z "${AREA:-}" ] && [ $# = 0 ]; then
+workers=${WORKERS:-2}
+is_whole=false
+[ -n "${AREA:-}" ] || [ $# != 0 ] || is_whole=true
+failed=()
+
+if $is_whole; then
     echo "==> compat: long trials with real processes"
-    .venv/bin/pytest -q --stage=long -n "${WORKERS:-2}" --dist loadfile \
-        --junitxml=.reports/compat/long.xml tests/integration tests/console
+    .venv/bin/pytest -q --stage=long -n "$workers" --dist loadfile \
+        --junitxml=.reports/compat/long.xml tests/integration tests/console || failed+=(long.xml)
 fi
 
-# In a network namespace the usual ports are free, and no library can reach another machine.
-# Dubbo and Nacos for Python need an interface besides loopback; this one leads nowhere.
-network='ip link set lo up && ip link add eth0 type veth peer name end0 &&
-    ip addr add 10.99.0.1/32 dev eth0 && ip link set eth0 up && ip link set end0 up'
-namespace=(unshare --net --mount --map-root-user)
 # shellcheck disable=SC2206
 tests=(.venv/bin/pytest -v --junitxml=.reports/compat/compat.xml $files "$@")
 
-if "${namespace[@]}" sh -c "$network" 2>/dev/null; then
-    echo "==> compat: tests, in a network namespace; the programs' output is in .compat/logs/"
-    COMPAT_ISOLATED=1 exec "${namespace[@]}" sh -c "$network"' && exec "$@"' sh "${tests[@]}"
+if scripts/isolated.sh true 2>/dev/null; then
+    echo "==> compat: tests, in network namespaces; the programs' output is in .compat/logs/"
+    if $is_whole; then
+        # Each worker needs the usual ports. tests/compat/conftest.py makes the groups.
+        tests+=(--tx "$workers*popen//python=scripts/isolated.sh .venv/bin/python")
+        tests+=(--dist loadgroup --no-loadscope-reorder)
+    else
+        tests=(scripts/isolated.sh "${tests[@]}")
+    fi
+else
+    echo "==> compat: leaving out Dubbo and Sentinel: they need a network namespace (Linux, unshare and ip)"
+    echo "==> compat: tests, on the usual ports; the programs' output is in .compat/logs/"
 fi
-echo "==> compat: leaving out Dubbo and Sentinel: they need a network namespace (Linux, unshare and ip)"
-echo "==> compat: tests, on the usual ports; the programs' output is in .compat/logs/"
-exec "${tests[@]}"
+"${tests[@]}" || failed+=(compat.xml)
+
+if [ ${#failed[@]} != 0 ]; then
+    echo "==> compat: FAILED; see ${failed[*]} in .reports/compat/" >&2
+    exit 1
+fi

@@ -21,7 +21,7 @@ START_S_MAX = 240.0
 """Several JVMs start at once."""
 CHANGE_S_MAX = 90.0
 ISOLATED = "COMPAT_ISOLATED" in os.environ
-"""Whether the tests have a network namespace of their own; see scripts/compat.sh."""
+"""Whether the tests have a network namespace of their own; see scripts/isolated.sh."""
 
 
 class Example(NamedTuple):
