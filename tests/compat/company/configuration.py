@@ -7,6 +7,9 @@ from __future__ import annotations
 
 import json
 from functools import partial
+from pathlib import Path
+
+import psutil
 
 from company.applications import PORTS
 from company.site import Part, expect, get
@@ -31,6 +34,13 @@ def _prices() -> int:
     prices = json.loads(body)
     assert prices["net"] == prices["gross"], f"half of a release is visible: {prices}"
     return int(prices["net"])
+
+
+def _accepting_workers(home: Path) -> int:
+    master = int((home / "nginx.pid").read_text())
+    processes = (each.info for each in psutil.process_iter(["ppid", "cmdline"], ad_value=()))
+    titles = [" ".join(each["cmdline"]).strip() for each in processes if each["ppid"] == master]
+    return sum("shutting down" not in title for title in titles)
 
 
 class Configuration(Part):
@@ -87,4 +97,7 @@ class Configuration(Part):
         for port in _READERS:
             expect(partial(get, port, "title"), (200, f"title-{number}"))
         expect(_prices, number)
+        # After a reload, nginx lets its old worker accept connections beside the new one at first.
+        for name in ("rendered", "signalled"):
+            expect(partial(_accepting_workers, site.home(name)), 1)
         self._delivered = number
