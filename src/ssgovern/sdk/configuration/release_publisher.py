@@ -87,7 +87,7 @@ class ReleasePublisher:
                 await self._decide(attempt, members)
             except SsGovernError as error:
                 if not await self._is_published(attempt):
-                    # Retry if another release has locked some of the items.
+                    # Retry if another release has locked some items, or this attempt has expired.
                     if "release" in error.fields and await tries.pause(error):
                         continue
                     raise

@@ -181,6 +181,35 @@ def test_a_publisher_that_dies_before_the_decision_leaves_nothing() -> None:
     run_world(0, life)
 
 
+class Delayed(ReleasePublisher):
+    """A publisher whose first attempt waits for a shard until the nodes have abandoned it."""
+
+    delay_s = 2 * limits.CONFIG_RELEASE_MS / 1000
+
+    async def _send(self, step: str, key: ServiceKey, request: Any) -> pb.ReleaseConfigResponse:
+        if step == "prepare_release" and key.service == NAMES[-1]:
+            await asyncio.sleep(self.delay_s)
+            self.delay_s = 0
+        return await super()._send(step, key, request)
+
+
+def test_a_release_outlasts_a_shard_that_is_away_for_less_than_its_timeout() -> None:
+    """The publisher begins again, as it must while a restored cluster copies its shards."""
+
+    async def life(runtime: SimRuntime) -> None:
+        async with (
+            serving(config_of(), runtime) as stage,
+            connect(runtime, stage.ready.port) as registry,
+        ):
+            wanted = {e: ToRelease(pb.ConfigVersion(type="json", content=b"[9]")) for e in NAMES}
+            client = registry.capability("config")
+            await Delayed(client, client.key("one"), wanted, "").publish(60.0)
+            items = [await registry.configuration.get(name) for name in NAMES]
+            assert {(each.version, each.text) for each in items} == {(1, "[9]")}
+
+    run_world(0, life)
+
+
 def test_a_publisher_that_dies_after_the_decision_has_published() -> None:
     """Nodes complete a decided release whose publisher died."""
 

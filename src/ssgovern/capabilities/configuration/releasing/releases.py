@@ -85,10 +85,15 @@ class Releases:
                     return RevisionConflictError(f"release {key.service} is published")
                 del self._by_name[key], self.undecided[key]
             return None
-        if existing is None or not is_current:
+        if existing is None:
+            # The field makes the publisher begin again, if it has time left.
             return RevisionConflictError(
-                f"release {key.service} was abandoned: it took too long, or somebody else began one"
-                " of this name"
+                f"release {key.service} was abandoned, because it took too long: publish it again",
+                release=key.service,
+            )
+        if not is_current:
+            return RevisionConflictError(
+                f"release {key.service} was abandoned, because somebody else began one of this name"
             )
         if existing.released is None:
             del self.undecided[key]
