@@ -228,6 +228,8 @@ def test_it_starts_while_the_node_is_away(release: str) -> None:
         lane = "{kind: lane, name: gray, enter: [{at: clients, match: {headers: {x-user: qa}}}]}"
         spring.site.apply(lane, options="")
         spring.python("stock")
+        # The test suite turns the cache off, but users do not.
+        del spring.site.env["SS_GOVERN_CACHE_DIR"]
         first = spring.probe(release, "Clients").registered()
         assert get(first.port, "/feign/stock") == _BASE
         spring.site.node.kill()
