@@ -226,7 +226,10 @@ def test_a_gateway_is_shown(watched: Watched, release: str, main: str) -> None:
 
 
 def test_rules_settings_and_a_killed_collector(watched: Watched) -> None:
-    """Rules show their counts, settings change without a restart, and an outage loses no call."""
+    """Rules show their counts, and an outage loses no call.
+
+    Regression: the central settings did not hold for the requests of the first second.
+    """
     site = watched.spring.site
     site.apply("{kind: limit, service: till, rules: [{name: few, rate: 3/d}]}", options="")
     (item := site.path / "report.properties").write_text("log-level=info\n")

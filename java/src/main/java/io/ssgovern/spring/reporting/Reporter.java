@@ -32,13 +32,15 @@ import org.springframework.util.ClassUtils;
 /**
  * The thread that reports this process. Mirrors the SDK's {@code telemetry/reporter.py}.
  *
- * <p>Invariants: no thread of the application waits for it, except for two seconds at the end. It
- * sends nothing before the process knows its port, so that the process has one name.
+ * <p>Invariants: no thread of the application waits for it, except for up to a second at the start
+ * and two at the end. It sends nothing before the process knows its port, so that the process has
+ * one name.
  */
 @Lazy(false)
 final class Reporter implements ApplicationListener<ApplicationEvent>, AutoCloseable {
   private static final Log LOG = LogFactory.getLog(Reporter.class);
   private static final double TICK_S = 1;
+  private static final long FIRST_SETTINGS_MS = 1_000;
   private static final long FLUSH_MS = 2_000;
 
   /**
@@ -75,7 +77,8 @@ final class Reporter implements ApplicationListener<ApplicationEvent>, AutoClose
       SsGovernProperties properties,
       Nodes nodes,
       Follower follower,
-      Registrar registrar) {
+      Registrar registrar)
+      throws InterruptedException {
     this.context = context;
     this.nodes = nodes;
     this.follower = follower;
@@ -93,6 +96,8 @@ final class Reporter implements ApplicationListener<ApplicationEvent>, AutoClose
     collectors = new Collectors(nodes, follower);
     delivery = new Delivery(nodes, collectors, recorder.outbox);
     tap = LogTap.of(recorder.lines, context.getEnvironment());
+    // The central settings must already hold for the first request and its log lines.
+    collectors.asked.await(FIRST_SETTINGS_MS, TimeUnit.MILLISECONDS);
     configure();
     thread.start();
   }
