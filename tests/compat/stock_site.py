@@ -35,7 +35,7 @@ from support.processes import NodeProcess
 from support.roles import documented_grants
 from support.waiting import wait_until
 
-from ssgovern import blocking
+from ssgovern import Status, blocking
 from ssgovern.server.service.access import new_token
 
 OPERATOR = 4
@@ -245,11 +245,13 @@ class StockSite:
         service = self._stack.enter_context(
             self.registry.subscribe(application.service, group=application.group)
         )
+        # At each refresh, Spring sets this client to DOWN and UP again, and may report both.
+        excused = {Status.DOWN} if application.name == "eureka" else set()
 
         def check() -> None:
             with suppress(TimeoutError):
                 service.next_change(0.5)
-            if not any(each.available for each in service.instances):
+            if not any(each.available or each.status in excused for each in service.instances):
                 self.watches[application.name].was_unlisted = True
 
         repeat(self._stack, check, 0)
