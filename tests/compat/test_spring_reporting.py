@@ -325,9 +325,11 @@ def test_beside_the_agent_everything_counts_once(watched: Watched, share: str) -
     calls_are_counted(watched, name, app, "boot3")
     counted = watched.counts(service=name), watched.counts("service", caller=name)
     app.stop()
+    # The collector answers the agent's last batch from its journal, and shows it seconds later.
+    traces = partial(watched.ask, "traces", service=name, route="/boom", failed=True)
+    becomes(lambda: len(traces()["traces"]), 1)
+    lines = partial(watched.ask, "logs", service=name, limit=1000)
+    becomes(lambda: [each["body"] for each in lines()["logs"]].count("few left of name-19 书"), 1)
     assert (watched.counts(service=name), watched.counts("service", caller=name)) == counted
-    assert len(watched.ask("traces", service=name, route="/boom", failed=True)["traces"]) == 1
-    lines = watched.ask("logs", service=name, limit=1000)["logs"]
-    assert [each["body"] for each in lines].count("few left of name-19 书") == 1
     runtimes = watched.ask("runtimes", service=name)["runtimes"]
     assert [each["instance"] for each in runtimes] == [f"127.0.0.1:{app.port}"]
