@@ -18,7 +18,7 @@ from pathlib import Path
 
 from benchmarks.company.peer_servers import build_rnacos
 from benchmarks.figures.documents import PLAN, RESULT, ROOT, rendered
-from benchmarks.figures.tables import Figures, MissingFigureError, StoredRun, figures_of, with_later
+from benchmarks.figures.tables import Figures, MissingFigureError, StoredRun, figures_of, with_newest
 from benchmarks.harness import interpreter
 from benchmarks.harness.cpu import describe_machine
 from ssgovern.version import __version__
@@ -130,7 +130,7 @@ def main() -> None:
             parser.error(f"--nacos-jar: {asked.nacos_jar} is no file")
         run = _measure(asked.nacos_jar.resolve(), asked.steps or [*PLAN["steps"]])
         if asked.steps:
-            run = with_later(json.loads(RESULT.read_text("utf-8")), run)
+            run = with_newest(json.loads(RESULT.read_text("utf-8")), run)
         RESULT.write_text(json.dumps(run, indent=1, ensure_ascii=False) + "\n", "utf-8")
     for path, text in rendered(json.loads(RESULT.read_text("utf-8"))).items():
         path.write_text(text, "utf-8")

@@ -41,8 +41,8 @@ class StoredRun(TypedDict):
     versions: list[str]
     steps: dict[str, dict[str, Figures]]
     """For each step, its figures by their title."""
-    later: NotRequired[list["StoredRun"]]
-    """Runs of single steps, whose figures replace those of this run."""
+    others: NotRequired[list["StoredRun"]]
+    """The runs of the steps that this run lacks."""
 
 
 class MissingFigureError(LookupError):
@@ -58,8 +58,8 @@ _ORIGIN = {
     "zh": "这些数字来自 {date} 对版本 {version}（提交 {commit}）的一次运行。机器为 {machine}。"
     "对比对象为 {peers}。",
 }
-_LATER = {
-    "en": "The steps {names} are from a later run, of commit {commit} on {date}. Its machine was"
+_OTHER = {
+    "en": "The steps {names} are from another run, of commit {commit} on {date}. Its machine was"
     " {machine}, so do not compare their absolute figures with those of other steps.",
     "zh": "步骤 {names} 来自 {date} 对提交 {commit} 的另一次运行。那次的机器为 {machine}，"
     "因此不要把它们的绝对数字与其他步骤相比。",
@@ -93,7 +93,7 @@ def _standing(ours: float, theirs: float, unit: Unit) -> Literal["ahead", "behin
 
 def steps_of(run: StoredRun) -> dict[str, dict[str, Figures]]:
     """Return the newest figures of each step."""
-    return {k: v for each in (run, *run.get("later", ())) for k, v in each["steps"].items()}
+    return {k: v for each in (run, *run.get("others", ())) for k, v in each["steps"].items()}
 
 
 def _cells(row: Row, run: StoredRun, language: Language) -> str:
@@ -117,9 +117,9 @@ def page_table(groups: list[Group], run: StoredRun, language: Language) -> Itera
             yield f"| {row[language]} | {_cells(row, run, language)} | `{row['step']}` |"
     yield ""
     yield _ORIGIN[language].format(**run, peers=", ".join(run["versions"]))
-    for later in run.get("later", ()):
+    for other in run.get("others", ()):
         yield ""
-        yield _LATER[language].format(**later, names=", ".join(f"`{e}`" for e in later["steps"]))
+        yield _OTHER[language].format(**other, names=", ".join(f"`{e}`" for e in other["steps"]))
 
 
 def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Iterator[str]:
@@ -131,13 +131,14 @@ def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Ite
         yield f"| {row['readme'][language]} | {_cells(row, run, language)} |"
 
 
-def with_later(run: StoredRun, newest: StoredRun) -> StoredRun:
-    """Return a run with some steps measured again. Each step keeps only its newest figures."""
-    runs = [each.copy() for each in (run, *run.get("later", ()))]
+def with_newest(run: StoredRun, newest: StoredRun) -> StoredRun:
+    """Keep only each step's newest figures, under the run that has the most of them."""
+    runs = [each.copy() for each in (run, *run.get("others", ()))]
     for each in runs:
         each["steps"] = {k: v for k, v in each["steps"].items() if k not in newest["steps"]}
-    first, *later = runs
-    first["later"] = [each for each in (*later, newest) if each["steps"]]
+        each.pop("others", None)
+    first, *others = sorted([*runs, newest.copy()], key=lambda each: -len(each["steps"]))
+    first["others"] = [each for each in others if each["steps"]]
     return first
 
 

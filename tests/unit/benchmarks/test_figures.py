@@ -83,15 +83,19 @@ def test_a_missing_or_ambiguous_figure_is_an_error(titles: list[str], reason: st
 def test_a_step_that_is_measured_again_names_its_own_run() -> None:
     """The table has its newest figure, and no longer names a run without any figure."""
 
-    def run_of(commit: str, ours: float) -> tables.StoredRun:
+    def run_of(commit: str, ours: float, names: str = "s") -> tables.StoredRun:
         figures: tables.Figures = {"etcd": (100.0, "/s"), "ss-govern": (ours, "/s")}
-        steps = {"s": {"a: rate": figures}}
+        steps = {name: {"a: rate": figures} for name in names}
         return tables.StoredRun(
             version="1", commit=commit, date="d", machine="m", versions=[], steps=steps
         )
 
-    run = tables.with_later(tables.with_later(run_of("a", 1), run_of("b", 2)), run_of("c", 300))
+    run = run_of("a", 1, "stu")
+    for newest in (run_of("b", 2), run_of("c", 300), run_of("d", 4, "tu")):
+        run = tables.with_newest(run, newest)
     text = "\n".join(tables.page_table([tables.Group(en="G", zh="组", row=[ROW])], run, "en"))
     assert "(3.00 ×)" in text
-    assert "`s` are from a later run, of commit c" in text
+    assert "`s` are from another run, of commit c" in text
+    assert "one run of version 1 (commit d)" in text
+    assert "commit a" not in text
     assert "commit b" not in text
