@@ -60,9 +60,9 @@ _ORIGIN = {
 }
 _OTHER = {
     "en": "The steps {names} are from another run, of commit {commit} on {date}. Its machine was"
-    " {machine}, so do not compare their absolute figures with those of other steps.",
-    "zh": "步骤 {names} 来自 {date} 对提交 {commit} 的另一次运行。那次的机器为 {machine}，"
-    "因此不要把它们的绝对数字与其他步骤相比。",
+    " {machine}. Do not compare their absolute figures with those of other steps.",
+    "zh": "步骤 {names} 来自 {date} 对提交 {commit} 的另一次运行。那次的机器为 {machine}。"
+    "不要把它们的绝对数字与其他步骤相比。",
 }
 _LEVEL_FACTOR_MAX = 1.1
 """One run cannot show who is ahead if the figures are closer than this."""
