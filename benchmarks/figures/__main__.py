@@ -18,7 +18,13 @@ from pathlib import Path
 
 from benchmarks.company.peer_servers import build_rnacos
 from benchmarks.figures.documents import PLAN, RESULT, ROOT, rendered
-from benchmarks.figures.tables import Figures, MissingFigureError, StoredRun, figures_of, with_newest
+from benchmarks.figures.tables import (
+    Figures,
+    MissingFigureError,
+    StoredRun,
+    figures_of,
+    with_newest,
+)
 from benchmarks.harness import interpreter
 from benchmarks.harness.cpu import describe_machine
 from ssgovern.version import __version__
