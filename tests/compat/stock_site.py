@@ -245,7 +245,7 @@ class StockSite:
         service = self._stack.enter_context(
             self.registry.subscribe(application.service, group=application.group)
         )
-        # At each refresh, Spring sets this client to DOWN and UP again, and may report both.
+        # At each refresh, Spring sets this client to DOWN and UP again. Rarely, it reports both.
         excused = {Status.DOWN} if application.name == "eureka" else set()
 
         def check() -> None:
