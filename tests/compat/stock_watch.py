@@ -18,6 +18,8 @@ CALLS = ("call", "dubbo")
 """The pages that call an instance of the application's own service, and show its host."""
 _NOTICE_S = 2
 """A call that meets an empty list ends within this time of the test seeing such a list."""
+_SWITCH_S = 1
+"""The requests that are pending when a connection is closed all fail within this time."""
 _OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -73,6 +75,7 @@ class Watch:
         self.answers: dict[str, list[tuple[float, str | None]]] = defaultdict(list)
         self.errors.clear()
         self._failed: Counter[str] = Counter()
+        self._failed_s: list[float] = []
         self._health_s = 0.0
 
     def expect(self, subject: str, value: str) -> None:
@@ -86,6 +89,7 @@ class Watch:
         value = body if status == 200 else None
         if value is None:
             self._failed[subject] += 1
+            self._failed_s.append(now_s)
             self.errors[subject] = f"{time.strftime('%T')} {status} {body[:2000]}"
         elif subject in ("catalog", "own"):
             value = " ".join(sorted(json.loads(body)))
@@ -115,6 +119,11 @@ class Watch:
         return any(
             all(abs(at_s - each_s) > _NOTICE_S for each_s in self.unlisted_s) for at_s in failures_s
         )
+
+    def has_failed_in_one_moment(self) -> bool:
+        """Whether requests have failed, but no page twice, and all at the same moment."""
+        times_s = [*self._failed_s]
+        return set(self._failed.values()) == {1} and max(times_s) - min(times_s) <= _SWITCH_S
 
     def cell(self) -> Cell:
         failed = self._failed

@@ -90,6 +90,10 @@ def column(site: StockSite, name: str, measured: list[str]) -> Iterator[None]:
     if "zookeeper" in harm and not site.watches["zookeeper"].has_failed_while_listed():
         # The load balancer's cache may expire just while Curator has deleted the only instance.
         harm["zookeeper"].discard("calls")
+    is_fault = name in _FAULTS.split()
+    if is_fault and "consul" in harm and site.watches["consul"].has_failed_in_one_moment():
+        # This client can fail a request that is pending when its node or the balancer hangs up.
+        harm["consul"] -= {"lookups", "calls", "down"}
     harmed = {row: (kinds, site.watches[row].errors) for row, kinds in harm.items() if kinds}
     assert not harmed, harmed
 
