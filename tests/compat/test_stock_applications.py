@@ -29,7 +29,7 @@ from fault_table import report
 from install_stock import BUILT
 from stock_applications import chosen
 from stock_site import LOGS, MACHINES, OPERATOR, Process, StockSite
-from stock_watch import CALLS, Watch
+from stock_watch import CALLS, Watch, repeat
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(2400)
@@ -124,6 +124,23 @@ def test_a_change_leaves_other_beans_alone(site: StockSite) -> None:
     for name, process in site.processes.items():
         if process.application.is_full:
             assert process.fetch("currency") == (200, "EUR"), name
+
+
+def test_a_refresh_keeps_consuls_token(site: StockSite) -> None:
+    """Regression: a lookup during a refresh had no token, and so got an empty list."""
+    if (process := site.processes.get("consul")) is None:
+        pytest.skip("STOCK leaves out Consul's client")
+    responses: set[tuple[int, str]] = set()
+
+    def look_up() -> None:
+        responses.add(process.fetch("instances/catalog"))
+
+    with ExitStack() as lookups:
+        repeat(lookups, look_up, 0)
+        repeat(lookups, look_up, 0)
+        for _ in range(25):
+            assert process.fetch("actuator/refresh", "POST")[0] == 200
+    assert responses == {(200, f'["{process.watch.wanted["catalog"]}"]')}
 
 
 @pytest.mark.parametrize("fault", OF_ONE_NODE)
