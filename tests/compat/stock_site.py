@@ -262,7 +262,7 @@ class StockSite:
         server = ",".join(self.cluster.addresses)
         return {"SS_GOVERN_SERVER": server, "SS_GOVERN_TOKEN": self.secrets[holder]}
 
-    def run(self, arguments: str, typed: str = "") -> str:
+    def run(self, arguments: str, typed: str = "", codes: tuple[int, ...] = (0,)) -> str:
         """Run a command of ss-govern as the admin, and return its output."""
         done = subprocess.run(
             [*_COMMAND, *shlex.split(arguments)],
@@ -273,7 +273,7 @@ class StockSite:
             capture_output=True,
             check=False,
         )
-        assert not done.returncode, done.stdout + done.stderr
+        assert done.returncode in codes, done.stdout + done.stderr
         return done.stdout
 
     def _apply(self, rules: str, group: str) -> None:

@@ -32,6 +32,8 @@ from stock_site import LOGS, MACHINES, OPERATOR, Process, StockSite
 from stock_watch import CALLS, Watch, repeat
 from support.waiting import wait_until
 
+from ssgovern.protocols.nacos.limits import NACOS_INATTENTIVE_MS
+
 pytestmark = pytest.mark.timeout(2400)
 
 _CALLS_IN_A_ROW = 20
@@ -158,6 +160,31 @@ def test_clients_leave_a_faulty_node(site: StockSite, fault: Fault, measured: li
         site.assert_guards_act()
 
 
+def restart_python_if_doctor_names_it(site: StockSite, measured: list[str]) -> None:
+    """Wait for a change to reach Nacos's Python client, or for `doctor` to say that it cannot.
+
+    A race in the library can end its listeners after an outage. It must not do so in silence.
+    """
+    if (process := site.processes.get("python")) is None:
+        return
+    evidence = f"at {process.host}: it has listened to no item since it connected"
+    named_from_s = time.monotonic() + NACOS_INATTENTIVE_MS / 1000
+
+    def is_behind() -> bool:
+        return "title" in process.watch.behind()
+
+    def is_named() -> bool:
+        return time.monotonic() > named_from_s and evidence in site.run("doctor", codes=(0, 1))
+
+    wait_until(lambda: not is_behind() or is_named(), process.watch.behind, WAIT_S_MAX)
+    if is_behind():
+        measured.append("Nacos's Python client lost its listeners; its delay includes a restart.")
+        successor = site.start(process.application)
+        successor.watch = process.watch
+        site.adopt(successor)
+        site.stop([process])
+
+
 @pytest.mark.parametrize("fault", OUTAGES)
 def test_clients_outlast_an_outage(site: StockSite, fault: Fault, measured: list[str]) -> None:
     """The only change, made as soon as the cluster accepts it, reaches every client."""
@@ -168,6 +195,7 @@ def test_clients_outlast_an_outage(site: StockSite, fault: Fault, measured: list
             time.sleep(FAULT_S)
             site.assert_guards_act()
         site.change()
+        restart_python_if_doctor_names_it(site, measured)
         site.until_well()
         site.assert_guards_act()
 
