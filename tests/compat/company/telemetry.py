@@ -14,15 +14,19 @@ from company.site import NODES, PROGRAMS, Part, eventually, expect
 _PORTS = {**PORTS, "skywalking": 8007}
 _OURS = ("spring", "fastapi", "flask")
 _AGENTS = ("legacy", "skywalking")
+_NO_ROOM = (("spans", "storage"), ("logs", "storage"))
 
 
 class Telemetry(Part):
-    """Our reporters lose nothing in a fault. Agents drop their data, and must resume after it."""
+    """Our reporters lose nothing in a fault. Agents drop their data, and must resume after it.
+
+    While its disk is nearly full, the collector keeps counts, but drops spans and lines.
+    """
 
     def start(self) -> None:
         site, self._numbers = self.site, itertools.count(700_001)
         self._sent: dict[str, list[str]] = defaultdict(list)
-        self._unseen: list[tuple[str, str]] = []
+        self._unseen: dict[str, list[str]] = defaultdict(list)
         site.start(
             "skywalking",
             f"sw-python run python {PROGRAMS}/with_skywalking.py",
@@ -45,7 +49,8 @@ class Telemetry(Part):
     def _fail_all(self) -> None:
         for service in _AGENTS:
             self._fail(service)
-        self._unseen += [(service, self._fail(service)) for service in _OURS]
+        for service in _OURS:
+            self._unseen[service].append(self._fail(service))
 
     prepare = change = check_in_fault = _fail_all
 
@@ -64,6 +69,23 @@ class Telemetry(Part):
         spans = query(f"telemetry/traces/{found[0]}")["spans"]
         assert [(each["service"], each["failed"]) for each in spans] == [(service, True)], spans
 
+    def _dropped(self, service: str) -> int:
+        """Return how many spans and lines the collector says that it had no room for."""
+        [state] = self.site.query("telemetry/status")["collectors"]
+        own = (each for each in state["losses"] if each["service"] == service)
+        return sum(each["count"] for each in own if (each["what"], each["why"]) in _NO_ROOM)
+
+    def _check_ours(self, service: str, marks: list[str]) -> None:
+        """The disk is nearly full for a moment, both when it fills up and when it is emptied."""
+        errors = []
+        for mark in marks:
+            try:
+                self._check_records(service, mark)
+            except AssertionError as error:
+                errors.append(error)
+        admitted = self._dropped(service) if self.site.fault == "full_disk" else 0
+        assert len(errors) <= admitted, errors
+
     def _check_agents(self, marks: dict[str, list[str]], before: dict[str, int]) -> None:
         for service in _AGENTS:
             marks[service].append(self._fail(service))
@@ -80,7 +102,7 @@ class Telemetry(Part):
             expect(partial(self._counted, service), len(self._sent[service]))
         before = {service: self._counted(service) for service in _AGENTS}
         eventually(partial(self._check_agents, defaultdict(list), before))
-        unseen, self._unseen = self._unseen, []
-        for each in unseen:
-            eventually(partial(self._check_records, *each))
+        unseen, self._unseen = self._unseen, defaultdict(list)
+        for service, marks in unseen.items():
+            eventually(partial(self._check_ours, service, marks))
         expect(self._metric, len(self._sent["spring"]))
