@@ -12,6 +12,7 @@ import hmac
 import logging
 import math
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -123,11 +124,16 @@ class CollectorMembership:
     async def run(self) -> None:
         """Ask the cluster regularly to admit this collector again, until cancelled.
 
-        This is how the collector learns of changes to access control and to secrets.
+        This is how the collector learns of changes to access control and to secrets. With a new
+        token it asks at once, because its registration is valid only as long as the old one.
         """
         last_failure, faults = "", HourlyWarnings(log)
+        new_token = self._client.credential.accepted
         while True:
-            await asyncio.sleep(telemetry_limits.TELEMETRY_RIGHTS_MS / 1000.0)
+            with suppress(TimeoutError):
+                async with asyncio.timeout(telemetry_limits.TELEMETRY_RIGHTS_MS / 1000.0):
+                    await new_token.wait()
+            new_token.clear()
             try:
                 if await self.admit(self.own) and self._admitted().proof != self._registered_proof:
                     await self.register(self._metadata, ephemeral=self._is_ephemeral)

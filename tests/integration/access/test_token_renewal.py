@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import subprocess
@@ -19,6 +20,10 @@ from support.waiting import wait_until
 
 import ssgovern.blocking
 from ssgovern import PermissionDeniedError
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.collector.membership import CollectorMembership
+from ssgovern.sdk.telemetry.collectors import COLLECTORS, find_collectors
+from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
 
 
 @pytest.fixture(scope="module")
@@ -61,6 +66,35 @@ def test_a_client_keeps_its_connection_and_never_trades_a_good_token_for_a_bad_o
         assert len(registry.get("renewed")) == 1
         assert sessions_of(site, weak) == 1
     assert old not in caplog.text
+
+
+def test_a_collector_stays_listed_when_its_old_token_is_revoked(
+    site: GuardedPorts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: its registration named the old token until the next regular admission."""
+    old, new = (token_with(site.env, "admin") for _ in range(2))
+    (file := tmp_path / "token").write_text(old)
+    monkeypatch.setenv("SS_GOVERN_TOKEN_FILE", str(file))
+    monkeypatch.setattr(limits, "TELEMETRY_RIGHTS_MS", 600_000)
+
+    def renew() -> None:
+        file.write_text(new)
+        wait_until(lambda: sessions_of(site, old) == 0)
+        site.run(f"access tokens revoke {old} --yes")
+
+    async def listed() -> list[str]:
+        connecting = ssgovern.connect(site.node.address, namespace=COLLECTORS.namespace, timeout=60)
+        async with connecting as registry:
+            membership = CollectorMembership(registry)
+            await membership.admit(CollectorAddress(id="renewed", host="127.0.0.1", port=1))
+            await membership.register({}, ephemeral=True)
+            running = asyncio.create_task(membership.run())
+            await asyncio.to_thread(renew)
+            found = await find_collectors(registry.capability("telemetry"))
+            running.cancel()
+            return [each.id for each in found]
+
+    assert "renewed" in asyncio.run(listed())
 
 
 @pytest.mark.long

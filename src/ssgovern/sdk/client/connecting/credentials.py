@@ -5,6 +5,7 @@ Tokens are opaque here. Invariant: no token appears in a `repr`, a log line or a
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import os
 from collections.abc import Callable
@@ -62,6 +63,8 @@ class Credential:
             _logger.warning("%s", warning)
         self.file = _file_of(source)
         """The file that may be replaced while the client runs; empty if there is none."""
+        self.accepted = asyncio.Event()
+        """Set whenever a connection begins to use a token from `file`. Its one waiter clears it."""
         self.faults = HourlyWarnings(_logger)
 
     @property
@@ -72,6 +75,7 @@ class Credential:
     def adopt(self, token: str) -> None:
         """Use a token from `reload` from now on."""
         self._last = token
+        self.accepted.set()
 
     def reload(self) -> str:
         """Return the source's present token, or the previous one if the source is unusable."""

@@ -503,6 +503,7 @@ class NodeLinks:
     async def _follow_token(self, channel: Channel, used: str) -> None:
         """Show the node each new token of the file. The connection and its requests go on."""
         credential, pause_s = self._credential, FILE_CHECK_S
+        credential.accepted.set()
         while not await channel.wait_lost(pause_s):
             token, pause_s = credential.reload(), FILE_CHECK_S
             if token == used:
