@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import random
+import signal
 import subprocess
 import zipfile
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -67,8 +68,12 @@ async def sdk(stage: Stage) -> AsyncIterator[Send]:
 async def _through(port: int, said: Callable[[], str]) -> AsyncIterator[Send]:
     async def send(trial: Trial, headers: dict[str, str]) -> Reply:
         url, host = f"http://127.0.0.1:{port}{_PATH}?q=a", {"host": trial.service}
-        async with http.get(url, headers=headers | host, allow_redirects=False) as response:
-            return Reply(response.status, await response.text())
+        try:
+            async with http.get(url, headers=headers | host, allow_redirects=False) as response:
+                return Reply(response.status, await response.text())
+        except TimeoutError as error:
+            error.add_note(f"{headers} has no answer; the instances got {trial.arrivals[-3:]}")
+            raise
 
     await asyncio.to_thread(wait_until, partial(is_listening, port), lambda: said()[-2_000:], 150)
     async with aiohttp.ClientSession(connector=aiohttp.TCPConnector(limit=0)) as http:
@@ -122,7 +127,14 @@ async def starter(stage: Stage) -> AsyncIterator[Send]:
         settings += f"{route}.uri=lb://{each}", f"{route}.predicates[0]=Host={each}"
     program = stage.spring.probe("boot3", "Edge", *settings)
     async with _through(program.port, program.said) as send:
-        yield send
+        try:
+            yield send
+        except TimeoutError:
+            # The JVM prints the stacks of its threads, which show where the call hangs.
+            program.process.send_signal(signal.SIGQUIT)
+            await asyncio.sleep(5)
+            print(program.said())
+            raise
 
 
 def _java(stage: Stage, library: str, *arguments: str) -> tuple[int, Callable[[], str]]:
