@@ -54,7 +54,8 @@ STOCK = """
 import os, sys, ssgovern, uvicorn
 from starlette.responses import PlainTextResponse
 port, ca = int(sys.argv[1]), os.environ["SS_GOVERN_TLS_CA"]
-http = ssgovern.httpx.client()
+# On a busy machine, a JVM's first response takes longer than the default of 5 s.
+http = ssgovern.httpx.client(timeout=60)
 
 async def answer(scope, receive, send):
     if scope["type"] == "http":
