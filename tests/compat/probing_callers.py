@@ -29,6 +29,7 @@ from ssgovern.sdk.calls.governor import governor_of
 
 Send = Callable[[Trial, dict[str, str]], Awaitable[Reply]]
 _PATH = "/p.S/Get"
+_DUMP_END = "JNI global refs"
 
 
 class Stage(NamedTuple):
@@ -132,7 +133,7 @@ async def starter(stage: Stage) -> AsyncIterator[Send]:
         except TimeoutError:
             # The JVM prints the stacks of its threads, which show where the call hangs.
             program.process.send_signal(signal.SIGQUIT)
-            await asyncio.sleep(5)
+            await asyncio.to_thread(wait_until, lambda: _DUMP_END in program.said(), program.said)
             print(program.said())
             raise
 
