@@ -27,6 +27,7 @@ import ssgovern.blocking
 from ssgovern import limits
 from ssgovern.bridges.migrate.sides.ours import OurSide
 from ssgovern.bridges.migrate.sides.side import NameFilter
+from ssgovern.collector.alarms.instance_counts import InstanceCounts
 from ssgovern.model.restores import is_unclaimed
 from ssgovern.server.api.cluster_client import ClusterClient
 
@@ -122,6 +123,26 @@ def test_an_owner_claims_its_instance_even_if_it_expects_none(shop: Shop) -> Non
     assert statuses[1] == 412
     with ssgovern.blocking.connect(shop.node.address, timeout=60) as registry:
         assert [is_unclaimed(each) for each in registry.get("orders")] == [False, True, True]
+
+
+def test_an_alarm_counts_the_instances_whose_owners_may_yet_return(shop: Shop) -> None:
+    """Regression: an alarm said that a running Dubbo provider had no instance."""
+    interface = "providers:com.shop.Stock::"
+    shop.register(interface, 20880)
+    shop.disable("orders", 93)
+    shop.back_up()
+    shop.restore()
+
+    async def main() -> None:
+        counts = InstanceCounts()
+        async with ssgovern.connect(shop.node.address, timeout=60) as registry:
+            assert await counts.read(registry, ()) == {"orders": 2, "fresh": 1, interface: 1}
+            shop.register("orders", 91)
+            shop.remove("fresh", 71)
+            found = await counts.read(registry, ())
+            assert (found["orders"], found["fresh"]) == (2, 0)
+
+    asyncio.run(main())
 
 
 def test_the_gateway_loses_no_request() -> None:

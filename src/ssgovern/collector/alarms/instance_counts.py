@@ -8,9 +8,11 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Collection
+from dataclasses import replace
 
 from ssgovern.capabilities.rules.java.dubbo import PROVIDERS
-from ssgovern.model.instance import count_processes
+from ssgovern.model.instance import Instance, count_processes
+from ssgovern.model.restores import is_unclaimed
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import ServiceSummary
 
@@ -36,7 +38,14 @@ class InstanceCounts:
 
 async def _count(registry: Registry, name: str, groups: Collection[ServiceSummary]) -> int:
     listed = sum(each.available for each in groups)
-    if listed < 2 or name.startswith(PROVIDERS):
+    is_interface = name.startswith(PROVIDERS)
+    if listed == sum(each.instances for each in groups) and (listed < 2 or is_interface):
         return listed
     read = [await registry.get(name, group=group) for group in sorted(e.group for e in groups)]
-    return count_processes([each for instances in read for each in instances if each.available])
+    counted = [each for instances in read for each in instances if _is_counted(each)]
+    return len(counted) if is_interface else count_processes(counted)
+
+
+def _is_counted(instance: Instance) -> bool:
+    """After a restore, as after a restart, an instance counts while its owner may yet return."""
+    return (replace(instance, healthy=True) if is_unclaimed(instance) else instance).available
