@@ -5,6 +5,7 @@ instance was lost. For example:
 
     python -m benchmarks.company idle restart half-core
     python -m benchmarks.company --nodes 3 kill rolling balance
+    python -m benchmarks.company --port starter --reports idle change join
 """
 
 import argparse
@@ -15,6 +16,7 @@ import resource
 import sys
 import tempfile
 from collections.abc import Coroutine
+from contextlib import AsyncExitStack
 from pathlib import Path
 
 import uvloop
@@ -31,14 +33,15 @@ from benchmarks.company.peer_servers import (
 )
 from benchmarks.company.plan import Company
 from benchmarks.company.real_clients import RealClients
-from benchmarks.company.servers import PROGRAM_ROLES, RELEASES, our_nodes
+from benchmarks.company.servers import PROGRAM_ROLES, RELEASES, our_collector, our_nodes
 from benchmarks.harness.bench import OURS
 from benchmarks.harness.contender import Place, on_cores
 from benchmarks.harness.cpu import no_full_collections
 from benchmarks.harness.report import Result, write_json
 
 _FILES_PER_CLIENT = 4
-"""A Nacos client has two connections, and a port uses at most half of a node's descriptors."""
+"""A Nacos client has two connections, and so has a starter while it starts. A port uses at most
+half of a node's descriptors."""
 _FILES_SPARED = 400
 
 
@@ -59,6 +62,8 @@ def _arguments() -> argparse.Namespace:
     add("--arrivals", type=float, default=125.0, help="clients that start in a second")
     add("--logins", type=int, default=0, help="logins that run at once; by default all of them")
     add("--watch", type=float, default=65.0, help="seconds to watch for losses after a fault")
+    add("--collector", action="store_true", help="add a collector, whose costs do not count")
+    add("--reports", action="store_true", help="the same, and the starters report to it")
     peer = parser.add_mutually_exclusive_group().add_argument
     peer("--nacos-jar", type=Path, help="measure this nacos-server.jar of Nacos 2 instead")
     peer("--rnacos", action="store_true", help="measure r-nacos instead, which cargo builds once")
@@ -74,8 +79,15 @@ def _arguments() -> argparse.Namespace:
     if asked.processes == 1 and "kill-each" in asked.events:
         parser.error("the event kill-each needs --processes 2 or more")
     is_peer = asked.nacos_jar or asked.rnacos
-    if asked.port != "nacos" and (is_peer or {"change", "balance"} & {*asked.events}):
-        parser.error("peers and the events change and balance need --port nacos")
+    is_starter = asked.port.startswith("starter")
+    if is_peer and (asked.port != "nacos" or asked.collector):
+        parser.error("a peer runs with --port nacos, and without a collector")
+    if asked.port != "nacos" and not is_starter and {"change", "balance"} & {*asked.events}:
+        parser.error("the events change and balance need --port nacos, starter or starter-0.8")
+    if not is_starter and (asked.reports or "join" in asked.events):
+        parser.error("--reports and the event join need --port starter or starter-0.8")
+    if asked.release and asked.port == "starter":
+        parser.error("a release has no pollAll, so it needs --port starter-0.8")
     if is_peer and (asked.processes > 1 or asked.real):
         parser.error("a peer runs without --processes, and with modelled clients only")
     if asked.rnacos and asked.nodes > 1:
@@ -83,7 +95,7 @@ def _arguments() -> argparse.Namespace:
     _, most = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     fitting = (most - _FILES_SPARED) / _FILES_PER_CLIENT / 5_000
-    if asked.port == "nacos" and asked.size > fitting:
+    if asked.port in ("nacos", "starter") and asked.size > fitting:
         parser.error(f"raise `ulimit -Hn` from {most}, or use at most --size {fitting:g}")
     return asked
 
@@ -101,7 +113,7 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
             flags.append(f"--nacos-anonymous-roles={','.join(PROGRAM_ROLES)}")
         servers = our_nodes(place, asked.nodes, flags, asked.processes, asked.release)
     started: list[asyncio.Task[None]] = []
-    async with servers as installation, asyncio.TaskGroup() as tasks:
+    async with servers as installation, AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
 
         def start(work: Coroutine[None, None, None]) -> None:
             started.append(tasks.create_task(work))
@@ -109,6 +121,9 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
         fleet = Fleet(installation)
         run = CompanyRun(Company(asked.size), fleet, place, start, asked.watch)
         await run.set_up()
+        if asked.collector or asked.reports:
+            await stack.enter_async_context(our_collector(installation, place, asked.release))
+        fleet.sends_reports = asked.reports
         await run.arrive(asked.port, asked.arrivals, asked.logins)
         # They join last, so that what they lose is due to the events.
         real = RealClients(fleet, asked.real.resolve()) if asked.real else None
@@ -120,6 +135,8 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
             if real is not None:
                 await real.change()
                 print("  the real clients have whole lists, and got a new item", flush=True)
+        if asked.reports:
+            print(f"  the collector has stored {fleet.reports_stored:,} reports", flush=True)
         for task in started:
             task.cancel()
     return run

@@ -14,8 +14,9 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import NamedTuple
 
-from benchmarks.company import grpc_clients, http_clients, zookeeper_clients
-from benchmarks.company.fleet import Fleet
+from benchmarks.company import grpc_clients, http_clients, starter_clients, zookeeper_clients
+from benchmarks.company.fleet import LOST_FROM_LIST, Fleet
+from benchmarks.company.large_service import CALLERS, LARGE_SIZE, LargeService
 from benchmarks.company.plan import (
     COMMON_ITEM,
     INSTANCES_PER_SERVICE,
@@ -35,6 +36,8 @@ CLIENTS: dict[str, ModelledClient] = {
     "eureka": http_clients.eureka,
     "consul": http_clients.consul,
     "zookeeper": zookeeper_clients.zookeeper,
+    "starter": starter_clients.starter,
+    "starter-0.8": starter_clients.starter_0_8,
 }
 _SERVED_S_MAX = 600.0
 _POLL_S = 0.1
@@ -42,6 +45,7 @@ _IDLE_S = 10.0
 _BALANCE_S = 300.0
 _BUSY_LOAD = 0.9
 _STARTING_MAX = 100
+_CALLERS_PER_S = 40.0
 
 
 class EventResult(NamedTuple):
@@ -91,6 +95,8 @@ class CompanyRun:
         self._place = place
         self._start = start
         self._watch_s = watch_s
+        self._client: ModelledClient | None = None
+        self._next_service = len(company.services)
 
     @asynccontextmanager
     async def _measured(self, event: str, watch_s: float = 0.0) -> AsyncIterator[list[str]]:
@@ -112,7 +118,7 @@ class CompanyRun:
             f"{event}: time": Figure(seconds, "s"),
             f"{event}: CPU time": Figure(cpu_s, "s"),
             f"{event}: share of a core": Figure(cpu_s / seconds, "share"),
-            f"{event}: lists": Figure(self.results[-1].losses[grpc_clients.LOST_FROM_LIST], ""),
+            f"{event}: lists": Figure(self.results[-1].losses[LOST_FROM_LIST], ""),
         }
 
     async def _until(self, missing: Callable[[], int]) -> None:
@@ -183,13 +189,24 @@ class CompanyRun:
         before_s = self._installation.cpu_s()
         if port.startswith("nacos") and self._installation.admin_token:
             await self.log_in(logins)
+        elif port.startswith("starter"):
+            await self._installation.add_team_tokens()
         await self.start_programs(CLIENTS[port], per_s)
         used_s = self._installation.cpu_s() - before_s
         self.figures["logins and arrival: CPU time"] = Figure(used_s, "s")
 
     async def start_programs(self, client: ModelledClient, per_s: float | None) -> None:
         """Start all programs in a random order. Without a rate, the servers set the pace."""
-        fleet, programs = self._fleet, random.Random(1).sample(self._programs, len(self._programs))
+        self._client = client
+        await self._start_some(self._programs, per_s)
+
+    async def _start_some(self, some: list[CompanyProgram], per_s: float | None) -> None:
+        fleet, client, programs = (
+            self._fleet,
+            self._client,
+            random.Random(1).sample(some, len(some)),
+        )
+        assert client is not None, "the company arrives before any event"
         pace = f"{per_s:,.0f} a second" if per_s else f"{_STARTING_MAX} at once"
         async with self._measured(f"{len(programs):,} clients arrive, {pace}"):
             begun_s = time.monotonic()
@@ -212,7 +229,7 @@ class CompanyRun:
         self.figures["idle: memory"] = Figure(resident_bytes, "bytes")
 
     async def change(self) -> None:
-        """An item changes that 70 % of the Nacos gRPC clients follow."""
+        """An item changes that 70 % of the clients follow."""
         readers = [each for each in self._programs if each.service.namespace == NAMESPACES[0]]
         wanted = self._fleet.items_read + len(readers)
         async with self._measured(f"{len(readers):,} clients read a changed item"):
@@ -272,7 +289,7 @@ class CompanyRun:
             notes.append(f"the longest stop took {max(stops_s):.1f} s")
 
     async def balance(self) -> None:
-        """The Nacos gRPC clients get until five minutes after the last start to spread out."""
+        """The clients get until five minutes after the last start to spread out."""
         servers, connections = self._installation.servers, self._fleet.connections
         end_s = max(each.started_s for each in servers) + _BALANCE_S
         async with self._measured("five minutes after the last start") as notes:
@@ -280,6 +297,21 @@ class CompanyRun:
             counts = [connections[each] for each in range(len(servers))]
             times = max(counts) * len(counts) / sum(counts)
             notes.append(f"connections {counts}, so the busiest has {times:.2f} times its share")
+
+    async def join(self) -> None:
+        """One instance joins a service of 2,000 that 400 more starters call, or one of five."""
+        services = LargeService(self._fleet, self._next_service)
+        self._next_service = services.next_service
+        await services.register()
+        await self._start_some(services.callers, _CALLERS_PER_S)
+        async with self._measured("instances join") as notes:
+            large_s, small_s = await services.measure_joins(self._until)
+            notes.append(
+                f"with {CALLERS} callers, one costs {large_s * 1e3:.0f} CPU ms in a service of "
+                f"{LARGE_SIZE:,} and {small_s * 1e3:.0f} in one of {INSTANCES_PER_SERVICE}"
+            )
+        self.figures["join of a large service: CPU time"] = Figure(large_s, "s")
+        self.figures["join of a small service: CPU time"] = Figure(small_s, "s")
 
 
 async def _restart(server: ServerProcess) -> float:
@@ -300,4 +332,5 @@ EVENTS: dict[str, Callable[[CompanyRun], Coroutine[None, None, None]]] = {
     "kill-each": CompanyRun.kill_each,
     "rolling": CompanyRun.rolling,
     "balance": CompanyRun.balance,
+    "join": CompanyRun.join,
 }

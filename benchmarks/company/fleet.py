@@ -18,6 +18,7 @@ P = TypeVar("P", bound=asyncio.Protocol)
 
 FAILURES = (OSError, LoadError, TimeoutError, EOFError)
 """The errors after which a client retries."""
+LOST_FROM_LIST = "lists that lost an instance"
 _ATTEMPTS_PER_TURN = 16
 
 
@@ -37,10 +38,16 @@ class Fleet:
         self.failures: Counter[str] = Counter()
         self.last_failure = ""
         self.connections: Counter[int] = Counter()
-        """The number of Nacos gRPC connections, by the index of the server."""
+        """The number of Nacos gRPC connections, or of starters, by the index of the server."""
         self.tickets: dict[int, str] = {}
         """What each program's Nacos login returned."""
         self.items_read = 0
+        self.lists_grown = 0
+        """How often a starter's list has gained instances."""
+        self.sizes: dict[str, int] = {}
+        """The number of instances of each service that has more than the usual five."""
+        self.sends_reports = False
+        self.reports_stored = 0
         self.shard_map = ClientMap()
         """The native clients share one map."""
         self._attempts: deque[asyncio.Future[None]] = deque()

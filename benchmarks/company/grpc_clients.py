@@ -20,12 +20,11 @@ from contextlib import closing
 from functools import partial
 from typing import Any, cast
 
-from benchmarks.company.fleet import FAILURES, Fleet
+from benchmarks.company.fleet import FAILURES, LOST_FROM_LIST, Fleet
 from benchmarks.company.plan import INSTANCES_PER_SERVICE, CompanyProgram, item_content
 from benchmarks.peers.nacos import JAVA_WAITS_S, NacosConnection, text_in
 from ssgovern.protocols.nacos.settings import GRPC_PORT_OFFSET
 
-LOST_FROM_LIST = "lists that lost an instance"
 STALE_RESPONSE = "responses replaced a newer list"
 _REDO_S = 3.0
 

@@ -23,7 +23,9 @@ _RETRY_S = 5.0
 _TIMEOUT_S = {"nacos": 3.0, "eureka": 8.0, "consul": 10.0}
 
 
-class _HttpExchange(asyncio.Protocol):
+class HttpExchange(asyncio.Protocol):
+    """One connection, with one request at a time."""
+
     def __init__(self) -> None:
         self.transport: asyncio.Transport
         self._parser = httptools.HttpResponseParser(self)
@@ -31,15 +33,21 @@ class _HttpExchange(asyncio.Protocol):
         self._done = asyncio.Event()
         self._status = 0
 
-    async def send(self, request: bytes) -> bytes:
+    async def exchange(self, request: bytes) -> tuple[int, bytes]:
+        """Return the status and the body of the response. The status is 0 if there is none."""
         self._done.clear()
         self._status = 0
         if not self.transport.is_closing():
             self.transport.write(request)
             await self._done.wait()
         body, self._body = b"".join(self._body), []
-        if self._status not in (200, 204):
-            raise LoadError(f"status {self._status}: {body[:200]!r}")
+        return self._status, body
+
+    async def send(self, request: bytes) -> bytes:
+        """Return the body of a successful response. Raises LoadError."""
+        status, body = await self.exchange(request)
+        if status not in (200, 204):
+            raise LoadError(f"status {status}: {body[:200]!r}")
         return body
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
@@ -66,7 +74,7 @@ class _HttpClient:
         self._port = port
         self._headers = f"\r\n{headers}".encode()
         self._turn = program.number
-        self._exchange: _HttpExchange | None = None
+        self._exchange: HttpExchange | None = None
 
     def close(self) -> None:
         if self._exchange is not None:
@@ -81,7 +89,7 @@ class _HttpClient:
             async with asyncio.timeout(_TIMEOUT_S[self._port]):
                 if self._exchange is None or self._exchange.transport.is_closing():
                     port = fleet.port(self._port, self._turn)
-                    self._exchange = await fleet.dial(self._program, port, _HttpExchange)
+                    self._exchange = await fleet.dial(self._program, port, HttpExchange)
                 return await self._exchange.send(request.replace(b"\r\n", self._headers, 1))
         except FAILURES as error:
             fleet.count_failure("requests", error)

@@ -15,7 +15,7 @@ from pathlib import Path
 import psutil
 
 import ssgovern
-from benchmarks.company.plan import NAMESPACES, Company
+from benchmarks.company.plan import NAMESPACES, TEAMS, Company, CompanyService
 from benchmarks.harness import security
 from benchmarks.harness.contender import HOST, Place, StartError, dying_with_us, free_port, on_cores
 from benchmarks.harness.nodes import is_balanced, is_whole
@@ -28,7 +28,7 @@ from ssgovern.server.node.config.processes import PORT_STEP
 COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
 PROGRAM_ROLES = ("registrar", "config-reader")
 BUILT = Path(__file__).resolve().parents[2] / ".bench"
-RELEASES = {"0.7.0": "22724d8e"}
+RELEASES = {"0.7.0": "22724d8e", "0.8.0": "f37f5beb2"}
 _CANDIDATES, _MOVES_AT_ONCE = 3, 64
 WAIT_S_MAX = 600.0
 
@@ -127,6 +127,8 @@ class Installation:
     """The password of each team's user."""
     program_token: str = ""
     """A token for programs that cannot use a password."""
+    team_tokens: dict[str, str] = field(default_factory=dict)
+    """The token of each team's starters."""
     databases: list[ServerProcess] = field(default_factory=list)
 
     @property
@@ -198,6 +200,13 @@ class Installation:
                 await AccessAdministration(registry).create_token(roles=PROGRAM_ROLES)
             ).token
 
+    async def add_team_tokens(self) -> None:
+        """Add one token for each team's starters."""
+        async with self.connect() as registry:
+            for team in (CompanyService(10 * number).team for number in range(TEAMS)):
+                created = await AccessAdministration(registry).create_token(roles=PROGRAM_ROLES)
+                self.team_tokens[team] = created.token
+
     async def apply_rules(self, company: Company) -> None:
         """Publish the rules, gateway routes and alarms. Raises StartError."""
         folders = {each: self.directory / "rules" / each for each in NAMESPACES}
@@ -260,6 +269,35 @@ async def our_nodes(
             if count > _CANDIDATES:
                 await running.grow(servers[_CANDIDATES:])
             yield running
+
+
+@asynccontextmanager
+async def our_collector(
+    installation: Installation, place: Place, release: str = ""
+) -> AsyncIterator[None]:
+    """Run a collector, which is not among the servers whose costs are measured.
+
+    It gets the time that the load leaves of its core, so it delays neither the nodes nor the load.
+    """
+    argv = ["nice", "-n19", "env", f"SS_GOVERN_TOKEN={installation.admin_token}"]
+    if release:
+        argv.append(f"PYTHONPATH={installed_release(release)}")
+    argv += [*COMMAND, "telemetry", f"--server={installation.addresses('listen')}", "--dir=data"]
+    argv += [f"--{each}-port={free_port()}" for each in ("http", "grpc")]
+    if (ca := installation.ca) is not None:
+        argv += [f"--tls-ca={ca}", f"--tls-cert={ca.with_name('node.pem')}"]
+        argv.append(f"--tls-key={ca.with_name('node.key')}")
+    own = Place(place.directory / "collector", place.load_cores, place.load_cores)
+    collector = ServerProcess(argv, own, {})
+    collector.start()
+    try:
+        async with asyncio.timeout(WAIT_S_MAX):
+            while (await installation.command("telemetry", "status")).returncode:
+                if not collector.processes():
+                    raise StartError(f"the collector exited: see {collector.log}")
+        yield
+    finally:
+        await collector.end(signal.SIGKILL)
 
 
 def installed_release(version: str) -> Path:

@@ -39,7 +39,7 @@ from support.hosts import Hosts
 from support.planted import PLANTED, equal_data, fill, found_in, planted_data
 from support.waiting import wait_until
 
-from benchmarks.company.grpc_clients import LOST_FROM_LIST
+from benchmarks.company.fleet import LOST_FROM_LIST
 from benchmarks.company.plan import Company
 
 pytestmark = pytest.mark.timeout(3600)

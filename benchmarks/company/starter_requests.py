@@ -1,0 +1,137 @@
+"""How a modelled starter sends a request: the starter's class `Nodes`, on the JDK's connections.
+
+The JDK keeps an idle connection for 5 s, and reuses the newest one. A request tries each node once,
+beginning with the one that answered last. A node has 3 s beyond the wait that the request asks for.
+"""
+
+import asyncio
+import json
+import random
+from collections.abc import Callable
+from typing import Any
+
+from benchmarks.company.fleet import FAILURES, Fleet
+from benchmarks.company.http_clients import HttpExchange
+from benchmarks.company.plan import CompanyProgram
+from benchmarks.harness.contender import HOST
+from benchmarks.harness.load import LoadError
+
+PATIENCE_S = 3.0
+_KEPT_S = 5.0
+_RETRIED = (408, 421)
+_encode = json.JSONEncoder(separators=(",", ":")).encode
+
+
+class RejectedError(LoadError):
+    """A node has answered that the request itself is wrong, so no other node is asked."""
+
+    def __init__(self, status: int, body: bytes) -> None:
+        super().__init__(f"status {status}: {body[:200]!r}")
+        self.status = status
+
+
+class ConnectionPool:
+    """The connections of one JVM."""
+
+    def __init__(self, fleet: Fleet, program: CompanyProgram) -> None:
+        self._fleet, self._program = fleet, program
+        self._idle: dict[int, list[tuple[HttpExchange, asyncio.TimerHandle]]] = {}
+
+    async def exchange(self, port: int, request: bytes, wait_s: float) -> tuple[int, bytes]:
+        """Return the status and the body of the response. Raises one of `FAILURES`."""
+        if (connection := self._take(port)) is None:
+            await self._fleet.until_turn()
+            async with asyncio.timeout(PATIENCE_S):
+                connection = await self._fleet.dial(self._program, port, HttpExchange)
+        try:
+            async with asyncio.timeout(wait_s + PATIENCE_S):
+                status, body = await connection.exchange(request)
+        except BaseException:
+            connection.transport.abort()
+            raise
+        if not status:
+            raise EOFError("the connection was closed")
+        expiry = asyncio.get_running_loop().call_later(_KEPT_S, self._expire, port, connection)
+        self._idle.setdefault(port, []).append((connection, expiry))
+        return status, body
+
+    def _take(self, port: int) -> HttpExchange | None:
+        while idle := self._idle.get(port):
+            connection, expiry = idle.pop()
+            expiry.cancel()
+            if not connection.transport.is_closing():
+                return connection
+        return None
+
+    def _expire(self, port: int, connection: HttpExchange) -> None:
+        self._idle[port] = [each for each in self._idle[port] if each[0] is not connection]
+        connection.transport.close()
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        for port in self._idle:
+            while (connection := self._take(port)) is not None:
+                connection.transport.close()
+
+
+class NodeRequests:
+    """Sends requests to the HTTP API of a program's namespace."""
+
+    def __init__(
+        self,
+        fleet: Fleet,
+        program: CompanyProgram,
+        pool: ConnectionPool,
+        on_failure: Callable[[], None] = lambda: None,
+    ) -> None:
+        """`on_failure` is called for each node that fails, also if the next one answers."""
+        self.count = len(fleet.installation.servers)
+        self.current = random.randrange(self.count)
+        """The index of the node that gets the next request."""
+        self._fleet, self._pool, self._on_failure = fleet, pool, on_failure
+        self._prefix = f"/api/v1/namespaces/{program.service.namespace}/"
+        token = fleet.installation.team_tokens[program.service.team]
+        self._headers = (
+            f"authorization: Bearer {token}\r\naccept: application/json\r\n"
+            f"content-type: application/json\r\nUser-Agent: Java/17\r\nHost: {HOST}\r\n"
+            "Connection: keep-alive\r\n"
+        )
+
+    async def send(
+        self, method: str, path: str, body: object = None, *, lease: str = "", wait_s: float = 0.0
+    ) -> Any:
+        """Try each node once. Returns the JSON of the answer, or None if all nodes failed.
+
+        Raises RejectedError.
+        """
+        first = self.current
+        for tried in range(self.count):
+            node = (first + tried) % self.count
+            answer = await self.send_to(node, method, path, body, lease=lease, wait_s=wait_s)
+            if answer is not None:
+                return answer
+            self.current = (node + 1) % self.count
+        return None
+
+    async def send_to(
+        self, node: int, method: str, path: str, body: object, *, lease: str = "", wait_s: float
+    ) -> Any:
+        """Return the JSON of one node's answer, or None if it failed. Raises RejectedError."""
+        content = b"" if body is None else _encode(body).encode()
+        head = f"{method} {self._prefix}{path} HTTP/1.1\r\n{self._headers}"
+        if lease:
+            head += f"lease: {lease}\r\n"
+        if method != "GET":
+            head += f"Content-Length: {len(content)}\r\n"
+        port, request = self._fleet.port("http", node), f"{head}\r\n".encode() + content
+        try:
+            status, answer = await self._pool.exchange(port, request, wait_s)
+            if status >= 500 or status in _RETRIED:
+                raise LoadError(f"status {status}: {answer[:200]!r}")
+        except FAILURES as error:
+            self._fleet.count_failure("requests", error)
+            self._on_failure()
+            return None
+        if status >= 300:
+            raise RejectedError(status, answer)
+        return json.loads(answer or b"{}")
