@@ -8,6 +8,7 @@ import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.DiskCache;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.nodes.PolledItems;
 import io.ssgovern.spring.nodes.Servers;
 import io.ssgovern.spring.nodes.Tls;
 import io.ssgovern.spring.nodes.Token;
@@ -88,7 +89,11 @@ public class SsGovernAutoConfiguration {
   }
 
   @Bean
-  Follower ssGovernFollower(SsGovernProperties settings, Environment environment, Nodes nodes) {
+  Follower ssGovernFollower(
+      SsGovernProperties settings,
+      Environment environment,
+      Nodes nodes,
+      ListableBeanFactory beans) {
     String service = Settings.or(settings.service(), environment, "spring.application.name");
     String home = DiskCache.defaultRoot(environment);
     Set<String> servers = new TreeSet<>(new Servers(settings, environment).names);
@@ -106,7 +111,12 @@ public class SsGovernAutoConfiguration {
     DiskCache cache =
         new DiskCache(settings.cacheDir() == null ? home : settings.cacheDir(), Json.write(scope));
     Target.Caller caller = new Target.Caller(service, Settings.labelsOf(settings, environment));
-    return new Follower(nodes, settings, caller, cache);
+    // Not those of a parent context, which has its own poll.
+    PolledItems items =
+        beans.getBeansOfType(PolledItems.class, false, false).values().stream()
+            .findAny()
+            .orElse(null);
+    return new Follower(nodes, settings, caller, cache, items);
   }
 
   @Bean

@@ -1,5 +1,6 @@
 package io.ssgovern.spring.config;
 
+import io.ssgovern.spring.nodes.LongPoll;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.settings.Leftovers;
 import io.ssgovern.spring.settings.Settings;
@@ -7,6 +8,7 @@ import java.io.IOException;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.Map;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
 import org.springframework.boot.context.event.ApplicationEnvironmentPreparedEvent;
@@ -23,6 +25,9 @@ public final class ImportLoading
     implements ApplicationListener<ApplicationEnvironmentPreparedEvent>, Ordered {
   /** How long a start that cannot go on without a node keeps asking. It covers a failover. */
   private static final long RETRY_NS = TimeUnit.SECONDS.toNanos(10);
+
+  /** A full node admits the applications one by one, so a refusal is retried this much longer. */
+  private static final int REFUSED_FACTOR = 6;
 
   private final long retryNs;
 
@@ -96,23 +101,26 @@ public final class ImportLoading
     long startNs = System.nanoTime();
     while (true) {
       try {
-        return imports.poll.send(unknown, unknown, ItemPoll.Report.APPLYING, ItemPoll.WAIT);
+        return imports.poll.send(unknown, LongPoll.WAIT);
       } catch (Nodes.RejectedException e) {
         // A revoked token must not be a way to the cache.
         boolean isOld = e.status == 404 || e.status == 405;
         throw isOld ? new IOException("upgrade the nodes to the starter's version", e) : e;
       } catch (IOException e) {
-        String outage = "no node answers (" + e.getMessage() + ")";
+        boolean isRefused = e instanceof Nodes.OverloadedException;
+        String outage =
+            (isRefused ? "the nodes are full (" : "no node answers (") + e.getMessage() + ")";
         try {
           Map<ItemImport, Item> items = withoutNodes(unknown, imports.poll.cached(unknown));
           imports.startWarning =
               outage + ", so the application starts with only what it has cached";
           return items;
         } catch (UnusableException lacking) {
-          if (System.nanoTime() - startNs >= retryNs) {
+          if (System.nanoTime() - startNs >= (isRefused ? REFUSED_FACTOR * retryNs : retryNs)) {
             throw new UnusableException(outage + ", and " + lacking.getMessage());
           }
-          LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(500));
+          long pauseMs = ThreadLocalRandom.current().nextLong(250, isRefused ? 2_000 : 750);
+          LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(pauseMs));
         }
       }
     }

@@ -1,13 +1,15 @@
 package io.ssgovern.spring.config;
 
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.Address;
+import io.ssgovern.spring.nodes.LongPoll;
+import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.nodes.PolledItems;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.Collections;
+import java.util.LinkedHashMap;
 import java.util.Map;
-import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.boot.context.event.ApplicationStartedEvent;
@@ -17,26 +19,43 @@ import org.springframework.context.event.ContextClosedEvent;
 import org.springframework.context.event.SmartApplicationListener;
 
 /**
- * Follows the imported items from the start of the application until it closes.
+ * Follows the imported items until the application closes, in the process's poll or in their own.
+ * Refreshes run in a thread of their own, one at a time, once the application has started.
  *
  * <p>Invariant: a poll names a version as used only after its refresh has returned.
  */
-final class ItemFollower implements SmartApplicationListener {
+final class ItemFollower implements SmartApplicationListener, PolledItems {
   private static final Log LOG = LogFactory.getLog(ItemFollower.class);
-  private static final long PAUSE_MS_MIN = 250;
   private static final long PAUSE_MS_MAX = 4_000;
   private static final long LEAVE_MS = 1_000;
 
-  /** A node forgets a program that does not poll, and publishers would then not wait for it. */
-  private static final long BUSY_POLL_MS = 2_000;
-
   private final ConfigurableApplicationContext context;
   private final Imports imports;
+  private volatile Runnable restartProcessPoll = () -> {};
+  private volatile boolean isCarried;
   private volatile boolean isClosed;
+
+  /** Null until the application has started. */
+  private volatile OwnPoll ownPoll;
+
+  // The lock on this guards the remaining fields, and is never held during a refresh.
+  private Map<ItemImport, Item> received;
+
+  /** The items of the running refresh, or else of the last one. */
+  private Map<ItemImport, Item> attempted;
+
+  /** The items that were in use when the last refresh returned. */
+  private Map<ItemImport, Item> used;
+
+  private ItemPoll.Report report = ItemPoll.Report.APPLYING;
+
+  /** The kind of failure that was logged last, or null while the items are followed. */
+  private Object logged;
 
   ItemFollower(ConfigurableApplicationContext context, Imports imports) {
     this.context = context;
     this.imports = imports;
+    received = attempted = used = imports.used;
   }
 
   @Override
@@ -54,8 +73,77 @@ final class ItemFollower implements SmartApplicationListener {
     } else if (((ApplicationStartedEvent) event).getApplicationContext() == context) {
       // Only now, so that the cache has nothing with which a start has failed.
       imports.poll.store(imports.used);
-      Refresh refresh = new Refresh(context, imports);
-      start("ssgovern-config", () -> follow(refresh));
+      final Refresh refresh = new Refresh(context, imports);
+      onRefreshed(ItemPoll.Report.APPLIED);
+      ownPoll = new OwnPoll();
+      ownPoll.start();
+      start("ssgovern-refresh", () -> keepRefreshing(refresh));
+    }
+  }
+
+  @Override
+  public String join(Nodes nodes, String group, Runnable restartPoll) {
+    if (!imports.poll.join(nodes, group)) {
+      return null;
+    }
+    restartProcessPoll = restartPoll;
+    setCarried(true);
+    return imports.poll.id;
+  }
+
+  @Override
+  public void setCarried(boolean isNowCarried) {
+    if (isCarried != isNowCarried) {
+      isCarried = isNowCarried;
+      restartOwnPoll();
+    }
+  }
+
+  @Override
+  public Map<String, Object> state() throws IOException {
+    Map<ItemImport, Item> newest;
+    Map<ItemImport, Item> named;
+    ItemPoll.Report outcome;
+    synchronized (this) {
+      newest = received;
+      named = new LinkedHashMap<>(used);
+      outcome = report;
+      if (outcome == ItemPoll.Report.APPLYING) {
+        // A version that returns while a refresh replaces it must not look confirmed.
+        named.replaceAll(
+            (key, item) -> item.version == newest.get(key).version ? attempted.get(key) : item);
+      }
+    }
+    return isClosed ? null : imports.poll.state(newest, named, outcome);
+  }
+
+  @Override
+  public synchronized void onAnswer(Json answer) {
+    Json problem = answer.get("items_problem");
+    if (!problem.isNull()) {
+      warnOnce(problem.number("status", 0), problem.text("detail"));
+    } else if (logged != null) {
+      logged = null;
+      LOG.info("following the configuration again");
+    }
+    Map<ItemImport, Item> newest = imports.poll.merged(received, answer);
+    if (!newest.equals(received)) {
+      received = newest;
+      report = ItemPoll.Report.APPLYING;
+      notifyAll();
+    }
+  }
+
+  /** Warns once for an outage, and once for a refusal. */
+  @Override
+  public void onFailure(Exception failure) {
+    warnOnce(failure.getClass(), failure.getMessage());
+  }
+
+  private synchronized void warnOnce(Object kind, String reason) {
+    if (!kind.equals(logged) && !isClosed) {
+      logged = kind;
+      LOG.warn("cannot follow the configuration, which stays as it is: " + reason);
     }
   }
 
@@ -68,74 +156,103 @@ final class ItemFollower implements SmartApplicationListener {
     return thread;
   }
 
-  private void follow(Refresh refresh) {
-    Map<ItemImport, Item> received = imports.used;
-    ItemPoll.Report report = ItemPoll.Report.APPLIED;
-    long pauseMs = 0;
-    Class<?> logged = null;
+  private void keepRefreshing(Refresh refresh) {
     try {
-      while (!isClosed) {
-        try {
-          final Map<ItemImport, Item> newest =
-              imports.poll.send(received, imports.used, report, ItemPoll.WAIT);
-          if (pauseMs > 0) {
-            LOG.info("following the configuration again");
-          }
-          pauseMs = 0;
-          logged = null;
-          if (!newest.equals(received) && !isClosed) {
-            received = newest;
-            report = apply(refresh, newest);
-          }
-        } catch (IOException e) {
-          // Once for an outage, and once for a refusal.
-          if (e.getClass() != logged && !isClosed) {
-            logged = e.getClass();
-            LOG.warn("cannot follow the configuration, which stays as it is: " + e.getMessage());
-          }
-          pauseMs = Math.min(Math.max(PAUSE_MS_MIN, 2 * pauseMs), PAUSE_MS_MAX);
-          Thread.sleep(pauseMs);
-        }
+      for (Map<ItemImport, Item> items = nextItems(); items != null; items = nextItems()) {
+        onRefreshed(apply(refresh, items));
       }
     } catch (InterruptedException e) {
       LOG.warn("no longer following the configuration, because its thread was interrupted");
     }
   }
 
-  private ItemPoll.Report apply(Refresh refresh, Map<ItemImport, Item> items)
-      throws InterruptedException {
-    Map<ItemImport, Item> before = imports.used;
-    CompletableFuture<ItemPoll.Report> done =
-        CompletableFuture.supplyAsync(
-            () -> refresh.apply(items), work -> start("ssgovern-refresh", work));
-    while (true) {
-      try {
-        return done.get(BUSY_POLL_MS, TimeUnit.MILLISECONDS);
-      } catch (TimeoutException stillBusy) {
-        tell(isClosed ? Collections.emptyMap() : items, before);
-      } catch (ExecutionException e) {
-        LOG.error("the refresh failed: " + imports.secrets.masked(e.getCause()));
-        return new ItemPoll.Report("its refresh failed: see its log", "");
-      }
+  /** Waits for items that no refresh has tried. Returns null once the application closes. */
+  private synchronized Map<ItemImport, Item> nextItems() throws InterruptedException {
+    while (received == attempted && !isClosed) {
+      wait();
+    }
+    attempted = received;
+    return isClosed ? null : attempted;
+  }
+
+  private ItemPoll.Report apply(Refresh refresh, Map<ItemImport, Item> items) {
+    try {
+      return refresh.apply(items);
+    } catch (RuntimeException | Error e) {
+      LOG.error("the refresh failed: " + imports.secrets.masked(e));
+      return new ItemPoll.Report("its refresh failed: see its log", "");
+    } finally {
+      // A bean that has interrupted this thread must not end the following.
+      Thread.interrupted();
     }
   }
 
-  /** Polls without a wait, and ignores the answer. */
-  private void tell(Map<ItemImport, Item> received, Map<ItemImport, Item> used) {
-    try {
-      imports.poll.send(received, used, ItemPoll.Report.APPLYING, Duration.ZERO);
-    } catch (IOException e) {
-      LOG.debug("cannot report to a node: " + e.getMessage());
+  private void onRefreshed(ItemPoll.Report outcome) {
+    synchronized (this) {
+      used = imports.used;
+      report = received == attempted ? outcome : ItemPoll.Report.APPLYING;
+    }
+    if (isCarried) {
+      restartProcessPoll.run();
+    } else {
+      restartOwnPoll();
+    }
+  }
+
+  private void restartOwnPoll() {
+    if (ownPoll != null) {
+      ownPoll.restart();
     }
   }
 
   /** Without this, publishers would wait for the application until its node forgets it. */
   private void leave() {
-    isClosed = true;
+    synchronized (this) {
+      isClosed = true;
+      notifyAll();
+    }
+    if (ownPoll != null) {
+      ownPoll.stop();
+    }
+    if (isCarried) {
+      restartProcessPoll.run();
+      return;
+    }
     try {
-      start("ssgovern-config", () -> tell(Collections.emptyMap(), imports.used)).join(LEAVE_MS);
+      start("ssgovern-config", this::sendFarewell).join(LEAVE_MS);
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
+    }
+  }
+
+  private void sendFarewell() {
+    try {
+      imports.poll.send(Collections.emptyMap(), Duration.ZERO);
+    } catch (IOException e) {
+      LOG.debug("cannot report to a node: " + e.getMessage());
+    }
+  }
+
+  /** Sends {@code pollItems} while the process's poll does not carry the items. */
+  private final class OwnPoll extends LongPoll {
+    OwnPoll() {
+      super(imports.poll.nodes, PAUSE_MS_MAX);
+    }
+
+    @Override
+    protected void poll(Address node) throws IOException, InterruptedException {
+      Map<String, Object> body = isCarried ? null : state();
+      if (body == null) {
+        idle();
+      } else {
+        body.put("id", imports.poll.id);
+        onAnswer(ask(node, imports.poll.path, body, WAIT));
+      }
+    }
+
+    @Override
+    protected void onFailure(Exception failure, int earlierFailures) {
+      ItemFollower.this.onFailure(failure);
     }
   }
 }

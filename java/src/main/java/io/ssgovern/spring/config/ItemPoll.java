@@ -3,6 +3,7 @@ package io.ssgovern.spring.config;
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.DiskCache;
+import io.ssgovern.spring.nodes.LongPoll;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.nodes.Servers;
 import io.ssgovern.spring.nodes.Tls;
@@ -27,20 +28,23 @@ import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.core.env.Environment;
 import org.springframework.util.ClassUtils;
 
-/** Gets items from the nodes with {@code pollItems}, and from the disk. Needs no bean. */
+/** Builds and reads the items' requests, and keeps the items on the disk. Needs no bean. */
 final class ItemPoll {
-  static final Duration WAIT = Duration.ofSeconds(5);
-
   private static final int REPORT_CHARS_MAX = 200;
   private static final String CUT = "... (see its log)";
 
   final Token token;
   final String namespace;
-  private final Nodes nodes;
+  final String id = UUID.randomUUID().toString();
+  final String path;
+  final Nodes nodes;
   private final DiskCache cache;
   private final String group;
   private final Map<String, Object> program;
   private String host;
+
+  /** A child context can inherit the imports, and two polls must not share an id. */
+  private boolean hasJoined;
 
   ItemPoll(Environment environment) {
     Binder binder = Binder.get(environment);
@@ -49,6 +53,7 @@ final class ItemPoll {
     token = Token.of(settings, environment);
     namespace = settings.namespace();
     group = settings.group();
+    path = "following/" + Facts.quote(group, "") + "/items";
     boolean hasBundle =
         Facts.present(settings.sslBundle()) != null
             && ClassUtils.isPresent("org.springframework.boot.ssl.SslBundles", null);
@@ -58,7 +63,7 @@ final class ItemPoll {
     String service = Settings.or(settings.service(), environment, "spring.application.name");
     String process = ManagementFactory.getRuntimeMXBean().getName();
     Map<String, String> labels = new TreeMap<>(Settings.labelsOf(settings, environment));
-    program = Json.object("id", UUID.randomUUID().toString(), "labels", labels);
+    program = Json.object("labels", labels);
     program.put("aliases", Arrays.asList(service, process.replaceFirst(".*@", "")));
     program.put("name", (service.isEmpty() ? "spring" : service) + " (Spring, " + process + ")");
     host = Facts.present(settings.host() == null ? chosenHost(environment) : settings.host());
@@ -81,12 +86,25 @@ final class ItemPoll {
         : bound;
   }
 
-  /**
-   * Reports what the application has, and returns {@code received} with the changes of the nodes.
-   * With no items, the application stops being a follower.
-   */
-  Map<ItemImport, Item> send(
-      Map<ItemImport, Item> received, Map<ItemImport, Item> used, Report report, Duration wait)
+  /** Returns whether the services' poll can carry the items. It then begins at their node. */
+  synchronized boolean join(Nodes ofServices, String groupOfServices) {
+    if (hasJoined) {
+      return false;
+    }
+    hasJoined = group.equals(groupOfServices) && ofServices.continueFrom(nodes);
+    return hasJoined;
+  }
+
+  /** Sends one {@code pollItems}. With no items, the application stops being a follower. */
+  Map<ItemImport, Item> send(Map<ItemImport, Item> items, Duration wait) throws IOException {
+    Map<String, Object> body = state(items, items, Report.APPLYING);
+    body.put("id", id);
+    return merged(items, nodes.send("POST", LongPoll.withWait(path, wait), body, null, wait));
+  }
+
+  /** Returns what the application has, as the body of {@code pollItems} without its id. */
+  Map<String, Object> state(
+      Map<ItemImport, Item> received, Map<ItemImport, Item> used, Report report)
       throws IOException {
     List<Object> items = new ArrayList<>();
     received.forEach(
@@ -100,9 +118,13 @@ final class ItemPoll {
     body.put("applying", report == Report.APPLYING);
     body.put("rejection", shortened(report.rejection));
     body.put("warning", shortened(report.warning));
-    String path = "following/" + Facts.quote(group, "") + "/items?wait=" + wait.getSeconds() + "s";
+    return body;
+  }
+
+  /** Returns {@code received} with the changes in a node's response. */
+  Map<ItemImport, Item> merged(Map<ItemImport, Item> received, Json answer) {
     Map<ItemImport, Item> newest = new LinkedHashMap<>(received);
-    for (Json sent : nodes.send("POST", path, body, null, wait).get("items").list(each -> each)) {
+    for (Json sent : answer.get("items").list(each -> each)) {
       for (ItemImport each : received.keySet()) {
         if (each.name.equals(sent.text("name")) && groupOf(each).equals(sent.text("group"))) {
           newest.put(each, new Item(sent));

@@ -3,6 +3,7 @@ package io.ssgovern.spring.nodes;
 import io.ssgovern.spring.calls.Callee;
 import io.ssgovern.spring.calls.Guard;
 import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.limits.SharedLimits;
 import io.ssgovern.spring.records.Kind;
 import io.ssgovern.spring.records.Samples;
@@ -27,6 +28,9 @@ public final class Followed {
 
   volatile String tag = "";
   String fault = "";
+
+  /** The last whole list from a node, on which a delta builds. */
+  Json listed = new Json(null);
 
   private final Follower follower;
   private final SharedLimits shared;

@@ -7,14 +7,12 @@ import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.records.Kind;
 import io.ssgovern.spring.records.Recorder;
 import io.ssgovern.spring.records.Samples;
-import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.runtime.Daemons;
 import io.ssgovern.spring.runtime.RealRuntime;
 import java.io.IOException;
 import java.lang.management.ManagementFactory;
 import java.net.InetAddress;
 import java.net.UnknownHostException;
-import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
@@ -24,25 +22,18 @@ import java.util.List;
 import java.util.Locale;
 import java.util.Map;
 import java.util.Set;
-import java.util.UUID;
-import java.util.concurrent.CancellationException;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
-import java.util.concurrent.ExecutionException;
-import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.SynchronousQueue;
-import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
-import java.util.concurrent.TimeoutException;
 import java.util.function.Consumer;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 
 /**
- * Follows all services of this process by one long poll.
+ * The services that this process follows. {@link ProcessPoll} fetches their changes.
  *
  * <p>Invariants: a poll names a tag only after every new call obeys it, because that poll is the
  * acknowledgement that ends a drain. A failure leaves the last instances and rules in place. The
@@ -50,8 +41,6 @@ import org.apache.commons.logging.LogFactory;
  */
 public final class Follower implements AutoCloseable {
   private static final Log LOG = LogFactory.getLog(Follower.class);
-  private static final Duration WAIT = Duration.ofSeconds(5);
-  private static final Duration POLL_MAX = Duration.ofSeconds(60);
   private static final long FIRST_LIST_S = 5;
   private static final long SPELLINGS_S = 30;
   private static final int SERVICES_MAX = 256;
@@ -66,47 +55,42 @@ public final class Follower implements AutoCloseable {
   /** Whether the last poll has reached no node. */
   public volatile boolean isCutOff;
 
+  public final Lease lease;
   public final Features features;
   public final Recorder recorder;
   public final String host = hostName();
   public final String pid = ManagementFactory.getRuntimeMXBean().getName().split("@")[0];
   final HttpProbes probes = new HttpProbes(this::later, RealRuntime.INSTANCE);
+  final ProcessPoll poll;
 
-  private final Nodes nodes;
   private final DiskCache cache;
   private final Catalog catalog;
-  private final String path;
-  private final String id = UUID.randomUUID().toString();
   private final Map<String, Followed> followed = new ConcurrentHashMap<>();
-  private final ThreadPoolExecutor threads =
-      new ThreadPoolExecutor(
-          0,
-          Integer.MAX_VALUE,
-          1,
-          TimeUnit.MINUTES,
-          new SynchronousQueue<>(),
-          Daemons.named("ssgovern-poll"),
-          new ThreadPoolExecutor.DiscardPolicy());
+  private final ThreadPoolExecutor threads = Daemons.pool("ssgovern-task");
   private final ScheduledExecutorService timer =
       new ScheduledThreadPoolExecutor(
           1, Daemons.named("ssgovern-timer"), new ThreadPoolExecutor.DiscardPolicy());
   private final List<Consumer<Target>> listeners = new CopyOnWriteArrayList<>();
-  private Future<Json> poll;
-  private volatile long nextRepollNs = System.nanoTime();
+  private volatile String obstacle = "no node has answered its poll yet";
   private boolean hasWarnedOfOldNode;
 
-  /** Starts to poll, at first only for the caller's own service. */
-  public Follower(Nodes nodes, SsGovernProperties settings, Target.Caller caller, DiskCache cache) {
-    features = new Features(settings, this::restartPoll);
+  /** Starts to poll, at first only for the caller's own service. {@code items} may be null. */
+  public Follower(
+      Nodes nodes,
+      SsGovernProperties settings,
+      Target.Caller caller,
+      DiskCache cache,
+      PolledItems items) {
+    poll = new ProcessPoll(this, nodes, settings, items);
+    lease = poll.lease;
+    features = new Features(settings, poll::restart);
     String version = caller.labels.getOrDefault("version", "");
     recorder = new Recorder(RealRuntime.INSTANCE, RealRuntime::wallUs, caller.name, version);
-    this.nodes = nodes;
     this.caller = caller;
     this.cache = cache;
     catalog = new Catalog(nodes, settings.group(), cache);
-    path = "following/" + Facts.quote(settings.group(), "");
     own = caller.name.isEmpty() ? new Followed(this, "", true) : add(caller.name, true);
-    threads.execute(this::run);
+    poll.start();
     Runnable search = () -> threads.execute(this::respellCalled);
     timer.scheduleWithFixedDelay(search, SPELLINGS_S, SPELLINGS_S, TimeUnit.SECONDS);
   }
@@ -160,21 +144,12 @@ public final class Follower implements AutoCloseable {
     listeners.forEach(each -> each.accept(service.target));
   }
 
-  /** Sends a request of {@code shareLimits}, which only the node of the poll can pass on. */
-  Json shareLimits(Map<String, Object> request) throws IOException {
-    request.put("id", id);
-    try {
-      return nodes.sendOnce(path + "/limits", request);
-    } catch (IOException e) {
-      // The poll may be open at another node, or with an earlier token.
-      if (!isCutOff
-          && !(e instanceof Nodes.RejectedException)
-          && System.nanoTime() - nextRepollNs >= 0) {
-        nextRepollNs = System.nanoTime() + TimeUnit.SECONDS.toNanos(1);
-        restartPoll();
-      }
-      throw e;
-    }
+  /**
+   * Returns why this process should not register yet, as it could not call other services. Empty
+   * from the first answer to a poll on, or once the disk cache is used.
+   */
+  public String obstacle() {
+    return obstacle;
   }
 
   /** Returns the names of all services. Does not wait for nodes that are known to be absent. */
@@ -212,17 +187,9 @@ public final class Follower implements AutoCloseable {
       if (isCutOff) {
         threads.execute(() -> restore(added));
       }
-      restartPoll();
+      poll.restart();
     }
     return followed.get(key);
-  }
-
-  private synchronized void restartPoll() {
-    if (poll != null) {
-      // The node ends this poll when the next one arrives.
-      poll.cancel(false);
-    }
-    notifyAll();
   }
 
   private void stopWaiting(Followed each) {
@@ -252,6 +219,10 @@ public final class Follower implements AutoCloseable {
 
   /** Lets calls proceed; for a name without instances, after looking for another spelling. */
   private void release(Followed each) {
+    if (each.isOwn) {
+      // The registration waits for this service, and then looks for an obstacle.
+      setObstacle("");
+    }
     if (each.isOwn || each.hadInstances) {
       each.ready.complete(null);
     } else if (!each.ready.isDone()) {
@@ -290,9 +261,10 @@ public final class Follower implements AutoCloseable {
     }
   }
 
-  private synchronized Future<Json> nextPoll() throws InterruptedException {
-    while (followed.isEmpty()) {
-      wait();
+  /** Returns the body of {@code pollServices} without its id, or null if nothing is followed. */
+  Map<String, Object> state() {
+    if (followed.isEmpty()) {
+      return null;
     }
     List<Object> asked = new ArrayList<>();
     for (Followed each : followed.values()) {
@@ -307,66 +279,55 @@ public final class Follower implements AutoCloseable {
               "fault",
               each.fault));
     }
-    String url = path + "?wait=" + WAIT.getSeconds() + "s";
-    poll = threads.submit(() -> nodes.send("POST", url, body(asked), null, WAIT));
-    return poll;
-  }
-
-  private Object body(List<Object> services) {
     String name =
         (caller.name.isEmpty() ? "spring" : caller.name) + " (Spring, " + pid + "@" + host + ")";
-    Map<String, Object> body = Json.object("id", id, "name", name, "host", host);
+    Map<String, Object> body = Json.object("name", name, "host", host);
     body.put("labels", caller.labels);
     body.put("features", features.all());
-    body.put("services", services);
+    body.put("services", asked);
     return body;
   }
 
-  private void run() {
-    try {
-      for (int failures = 0; !threads.isShutdown(); ) {
-        String failure = pollOnce();
-        if (failure == null && failures > 0) {
-          LOG.info("following services again");
-        } else if (failure != null && failures % 60 == 0 && !threads.isShutdown()) {
-          LOG.warn("cannot follow services, and keeping their last instances: " + failure);
-        }
-        if (isCutOff) {
-          followed.values().forEach(this::restore);
-        }
-        failures = failure == null ? 0 : failures + 1;
-        Thread.sleep(ThreadLocalRandom.current().nextLong(1 + Math.min(2000, 200L * failures)));
-      }
-    } catch (InterruptedException closed) {
-      Thread.currentThread().interrupt();
-    }
+  void onAnswer(Json answer) {
+    isCutOff = false;
+    answer.get("services").list(each -> each).forEach(this::apply);
+    setObstacle("");
   }
 
-  /** Returns why the poll failed, or null. */
-  private String pollOnce() throws InterruptedException {
-    try {
-      Json answer = nextPoll().get(POLL_MAX.getSeconds(), TimeUnit.SECONDS);
+  void onFailure(Exception failure) {
+    if (failure instanceof Nodes.RejectedException) {
       isCutOff = false;
-      answer.get("services").list(each -> each).forEach(this::apply);
-      return null;
-    } catch (CancellationException forAnotherService) {
-      return pollOnce();
-    } catch (ExecutionException e) {
-      isCutOff = !(e.getCause() instanceof Nodes.RejectedException);
-      return e.getCause().getMessage();
-    } catch (TimeoutException | RuntimeException e) {
-      // This loop must outlive any answer, or the process would keep its lists for ever.
-      return e.toString();
+      // The registration shows whether the token or a setting is wrong, and then fails the start.
+      setObstacle(((Nodes.RejectedException) failure).status == 429 ? failure.getMessage() : "");
+    } else if (failure instanceof IOException) {
+      isCutOff = true;
+      setObstacle(
+          failure instanceof Nodes.OverloadedException
+              ? "the nodes refuse its polls ("
+                  + failure.getMessage()
+                  + "); add a node, or raise the nodes' limits.polling_programs_max"
+              : "no node answers its polls (" + failure.getMessage() + ")");
+      followed.values().forEach(this::restore);
     }
   }
 
-  private void apply(Json service) {
-    String key = keyOf(service.text("service"), service.flag("own"));
+  private synchronized void setObstacle(String reason) {
+    obstacle = obstacle.isEmpty() ? "" : reason;
+  }
+
+  private void apply(Json sent) {
+    String key = keyOf(sent.text("service"), sent.flag("own"));
     Followed each = followed.get(key);
-    if (service.get("problem").isNull()) {
+    Json service = Deltas.whole(each.listed, sent);
+    if (service == null) {
+      LOG.warn("asking for the whole list of " + each.service + ", as its changes do not fit");
+      each.tag = "";
+      return;
+    } else if (service.get("problem").isNull()) {
       synchronized (each) {
         each.set(targetOf(service));
       }
+      each.listed = service;
       cache.write(key, service);
       if (features.isFull && !each.target.rules.isFull && !hasWarnedOfOldNode) {
         hasWarnedOfOldNode = true;
@@ -391,15 +352,12 @@ public final class Follower implements AutoCloseable {
   @Override
   public void close() {
     cache.close();
+    poll.stop();
     timer.shutdownNow();
     threads.shutdownNow();
     followed.values().forEach(each -> each.ready.complete(null));
-    try {
-      if (!isCutOff) {
-        nodes.send("POST", path, body(Collections.emptyList()), null, Duration.ZERO);
-      }
-    } catch (IOException e) {
-      LOG.debug("the node will forget this process by itself", e);
+    if (!isCutOff) {
+      poll.leave();
     }
   }
 

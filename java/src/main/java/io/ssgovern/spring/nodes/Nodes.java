@@ -12,19 +12,27 @@ import java.net.InetSocketAddress;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.atomic.AtomicReference;
 import javax.net.ssl.HttpsURLConnection;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLSocketFactory;
+import org.apache.commons.logging.LogFactory;
 import org.springframework.util.StreamUtils;
 
-/** Sends requests to the HTTP API of one namespace, and moves to the next node when one fails. */
+/**
+ * Sends requests to the HTTP API of one namespace, and moves to a random other node when one fails.
+ */
 public final class Nodes {
   /** How long a node may take beyond the wait that a request asks for. */
   public static final Duration PATIENCE = Duration.ofSeconds(3);
+
+  private static final String OVERLOADED = "urn:ss-govern:error:overloaded";
 
   /** A node has answered that the request itself is wrong, so no other node is asked. */
   public static final class RejectedException extends IOException {
@@ -37,22 +45,54 @@ public final class Nodes {
     }
   }
 
+  /** A node has no room for this request now. */
+  public static final class OverloadedException extends IOException {
+    private static final long serialVersionUID = 1;
+
+    OverloadedException(String message) {
+      super(message);
+    }
+  }
+
   private final List<URI> servers;
+  private final Address.Resolver resolver;
   private final String prefix;
   private final String hint;
   private final Token token;
   private final SSLSocketFactory tls;
   private final Set<URI> answered = ConcurrentHashMap.newKeySet();
-  private volatile int current;
+
+  /** Null before the first request. */
+  private final AtomicReference<Address> current = new AtomicReference<>();
 
   /** Without {@code tls}, a server with TLS is verified by the JDK's own authorities. */
   public Nodes(Servers servers, String namespace, Token token, SSLContext tls) {
+    this(servers, namespace, token, tls, InetAddress::getAllByName);
+  }
+
+  Nodes(Servers servers, String namespace, Token token, SSLContext tls, Address.Resolver resolver) {
     this.servers = servers.urls;
+    this.resolver = resolver;
     this.hint = servers.hint();
     this.prefix = "/api/v1/namespaces/" + Facts.quote(namespace, "") + "/";
     this.token = token;
     this.tls = tls == null ? null : tls.getSocketFactory();
-    current = ThreadLocalRandom.current().nextInt(this.servers.size());
+  }
+
+  /**
+   * Returns whether both have the same servers, namespace and token. If so, this goes on at the
+   * other's node, which already knows the process.
+   */
+  public boolean continueFrom(Nodes other) {
+    boolean isSame =
+        new HashSet<>(servers).equals(new HashSet<>(other.servers))
+            && prefix.equals(other.prefix)
+            && token.isSameAs(other.token);
+    Address known = other.current.get();
+    if (isSame && known != null) {
+      current.set(new Address(known.server, known.ip));
+    }
+    return isSame;
   }
 
   /** Returns the address of the interface through which nodes are reached. Sends nothing. */
@@ -73,48 +113,128 @@ public final class Nodes {
   /** Tries each node once. All requests of the starter are safe to repeat. */
   public Json send(String method, String path, Object body, String lease, Duration wait)
       throws IOException {
+    Set<Address> failed = new HashSet<>();
     IOException failure = null;
-    int first = current;
-    for (int tried = 0; tried < servers.size(); tried++) {
-      int index = (first + tried) % servers.size();
+    for (Address node = next(failed); node != null; node = next(failed)) {
       try {
-        return authorized(servers.get(index), method, path, body, lease, wait);
+        return sendTo(node, method, path, body, lease, wait);
       } catch (RejectedException e) {
         throw e;
-      } catch (IOException | IllegalArgumentException e) {
-        String advice = answered.contains(servers.get(index)) ? "" : hint;
-        failure = new IOException(servers.get(index) + ": " + e + advice, e);
-        current = (index + 1) % servers.size();
+      } catch (IOException e) {
+        failed.add(node);
+        failure = moreTelling(failure, e);
       }
     }
     throw failure;
   }
 
+  /** Like {@link #send}, but begins at another node than the current one, which may hang. */
+  public Json sendElsewhere(String method, String path, String lease) throws IOException {
+    Address other = anyExcept(Collections.singleton(address()));
+    if (other != null) {
+      try {
+        return sendTo(other, method, path, null, lease, Duration.ZERO);
+      } catch (RejectedException e) {
+        throw e;
+      } catch (IOException e) {
+        LogFactory.getLog(Nodes.class).debug("trying all nodes: " + e.getMessage());
+      }
+    }
+    return send(method, path, null, lease, Duration.ZERO);
+  }
+
+  /** Sends to one node, and leaves it if it fails. */
+  Json sendTo(Address node, String method, String path, Object body, String lease, Duration wait)
+      throws IOException {
+    try {
+      return authorized(node, method, path, body, lease, wait);
+    } catch (RejectedException e) {
+      throw e;
+    } catch (OverloadedException e) {
+      leave(node);
+      throw new OverloadedException(node + ": " + e.getMessage());
+    } catch (IOException | IllegalArgumentException e) {
+      leave(node);
+      throw new IOException(node + ": " + e + (answered.contains(node.server) ? "" : hint), e);
+    }
+  }
+
+  /** Of two nodes' failures, a refusal says more than an absence. */
+  static IOException moreTelling(IOException earlier, IOException later) {
+    return earlier instanceof OverloadedException ? earlier : later;
+  }
+
   /** Posts to the node that the last request has reached, and to no other. */
   Json sendOnce(String path, Object body) throws IOException {
-    URI server = servers.get(current);
+    Address node = address();
     try {
-      return authorized(server, "POST", path, body, null, Duration.ZERO);
+      return authorized(node, "POST", path, body, null, Duration.ZERO);
     } catch (IllegalArgumentException e) {
-      throw new IOException(server + ": " + e, e);
+      throw new IOException(node + ": " + e, e);
     }
   }
 
   /** Returns the node that the last request has reached. */
   public URI current() {
-    return servers.get(current);
+    return address().server;
+  }
+
+  private Address address() {
+    if (current.get() == null) {
+      current.compareAndSet(null, anyExcept(Collections.emptySet()));
+    }
+    return current.get();
+  }
+
+  /** Returns the node for the next attempt, which becomes the current one. Null if all failed. */
+  Address next(Set<Address> failed) {
+    Address node = address();
+    if (!failed.contains(node)) {
+      return node;
+    }
+    Address other = anyExcept(failed);
+    if (other != null) {
+      current.compareAndSet(node, other);
+    }
+    return other;
+  }
+
+  /** Resolves the names again, and chooses another node if there is one. */
+  void leave(Address node) {
+    if (current.get() == node) {
+      Address other = anyExcept(Collections.singleton(node));
+      current.compareAndSet(node, other == null ? new Address(node.server, node.ip) : other);
+    }
+  }
+
+  /** Chooses at random, so that the clients of a failed node spread over all others. */
+  private Address anyExcept(Set<Address> excluded) {
+    List<URI> shuffled = new ArrayList<>(servers);
+    Collections.shuffle(shuffled);
+    for (URI server : shuffled) {
+      for (Address each : Address.of(server, resolver)) {
+        if (!excluded.contains(each)) {
+          return each;
+        }
+      }
+    }
+    return null;
   }
 
   public String token() {
     return token.current();
   }
 
-  /** Prepares a request to a node or a collector, with the nodes' TLS settings and a token. */
+  /** Prepares a request to a collector, with the nodes' TLS settings and a token. */
   public HttpURLConnection open(URI url, String sent) throws IOException {
     HttpURLConnection request = (HttpURLConnection) url.toURL().openConnection();
     if (tls != null && request instanceof HttpsURLConnection) {
       ((HttpsURLConnection) request).setSSLSocketFactory(tls);
     }
+    return withToken(request, sent);
+  }
+
+  private static HttpURLConnection withToken(HttpURLConnection request, String sent) {
     request.setInstanceFollowRedirects(false);
     if (!sent.isEmpty()) {
       request.setRequestProperty("authorization", "Bearer " + sent);
@@ -123,30 +243,40 @@ public final class Nodes {
   }
 
   private Json authorized(
-      URI server, String method, String path, Object body, String lease, Duration wait)
+      Address node, String method, String path, Object body, String lease, Duration wait)
       throws IOException {
     String sent = token.current();
     try {
-      Json answer = exchange(server, method, path, body, lease, wait, sent);
+      Json answer = exchange(node, method, path, body, lease, wait, sent);
       token.onAccepted(sent);
       return answer;
     } catch (RejectedException e) {
       if (e.status != 401 || !token.onRejected(sent)) {
         throw e;
       }
-      return exchange(server, method, path, body, lease, wait, token.current());
+      return exchange(node, method, path, body, lease, wait, token.current());
     }
   }
 
   private Json exchange(
-      URI server, String method, String path, Object body, String lease, Duration wait, String sent)
+      Address node,
+      String method,
+      String path,
+      Object body,
+      String lease,
+      Duration wait,
+      String sent)
       throws IOException {
-    HttpURLConnection request = open(URI.create(server + prefix + path), sent);
+    HttpURLConnection request = withToken(node.open(prefix + path, tls), sent);
     request.setConnectTimeout((int) PATIENCE.toMillis());
     request.setReadTimeout((int) wait.plus(PATIENCE).toMillis());
     request.setRequestMethod(method);
     request.setRequestProperty("accept", "application/json");
     request.setRequestProperty("content-type", "application/json");
+    if ("GET".equals(method) && !(request instanceof HttpsURLConnection)) {
+      // After a move, the JDK would give this idle connection to the poll, and so undo the move.
+      request.setRequestProperty("connection", "close");
+    }
     if (lease != null) {
       request.setRequestProperty("lease", lease);
     }
@@ -159,12 +289,20 @@ public final class Nodes {
     int status = request.getResponseCode();
     try (InputStream in = status < 400 ? request.getInputStream() : request.getErrorStream()) {
       Json answer = Json.parse(StreamUtils.copyToString(in, StandardCharsets.UTF_8));
-      answered.add(server);
+      answered.add(node.server);
+      if (answer.flag("move") || status == 503 && !path.endsWith("/limits")) {
+        // Behind a balancer, only a new connection leads to another node. Once the stream is
+        // closed, the JDK ignores this call.
+        request.disconnect();
+      }
       return checked(status, answer);
     }
   }
 
   private static Json checked(int status, Json answer) throws IOException {
+    if (status == 503 && OVERLOADED.equals(answer.get("type").value)) {
+      throw new OverloadedException(status + " " + answer.text("detail"));
+    }
     // A slow upload (408) and a shard that has just moved (421) are no fault of the request.
     if (status >= 500 || status == 408 || status == 421) {
       throw new IOException(status + " " + answer.text("detail"));

@@ -26,7 +26,7 @@ final class Quota implements SharedLimits.Primary {
   public Json ask(List<Object> reports, List<Object> takes) throws SharedLimits.RefusedException {
     try {
       Json answer =
-          follower.shareLimits(
+          follower.poll.shareLimits(
               Json.object("service", service, "side", side, "reports", reports, "takes", takes));
       if (isFailing) {
         isFailing = false;

@@ -86,6 +86,13 @@ public final class Token {
     return current;
   }
 
+  /** Whether both have the same token now, and will have after a replacement of the file. */
+  boolean isSameAs(Token other) {
+    return file == null
+        ? other.file == null && current().equals(other.current())
+        : file.equals(other.file);
+  }
+
   synchronized void onAccepted(String token) {
     if (token.equals(current) && !token.equals(accepted)) {
       accepted = token;

@@ -5,6 +5,7 @@ import io.ssgovern.spring.SsGovernProperties.Mode;
 import io.ssgovern.spring.balancer.Endpoint;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.nodes.Lease;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.runtime.Daemons;
@@ -12,14 +13,14 @@ import io.ssgovern.spring.settings.Leftovers;
 import io.ssgovern.spring.settings.Slips;
 import io.ssgovern.spring.tracing.TracingAgent;
 import java.io.IOException;
-import java.security.SecureRandom;
 import java.time.Duration;
-import java.util.Base64;
 import java.util.List;
 import java.util.Map;
-import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.ScheduledFuture;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
@@ -41,6 +42,8 @@ import org.springframework.core.env.Environment;
  *
  * <p>The drain is the first listener of ContextClosedEvent, and no lifecycle phase, because
  * Spring's executors reject tasks from that event on.
+ *
+ * <p>The process's poll renews the lease. This class renews it only when the poll is late or fails.
  */
 public final class Registrar implements ApplicationListener<ApplicationEvent>, Ordered {
   private static final Log LOG = LogFactory.getLog(Registrar.class);
@@ -64,9 +67,10 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   private final Nodes nodes;
   private final Follower follower;
   private final String instances;
-  private final String lease = newLease();
+  private final Lease lease;
   private final ScheduledExecutorService timer =
-      Executors.newSingleThreadScheduledExecutor(Daemons.named("ssgovern-lease"));
+      new ScheduledThreadPoolExecutor(
+          1, Daemons.named("ssgovern-lease"), new ThreadPoolExecutor.DiscardPolicy());
 
   /** Held by join and leave. The lock on this is shorter, so that renewals go on in a drain. */
   private final Object changing = new Object();
@@ -80,9 +84,11 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   private volatile boolean wasRegistered;
   private volatile String status = "up";
   private String sentStatus;
-  private boolean isRegistered;
   private boolean isDrainChecked;
   private Class<?> failure;
+
+  /** The kind of the last obstacle that was logged. */
+  private String loggedObstacle = "";
 
   /** Registers nothing until the application is ready. */
   public Registrar(
@@ -95,6 +101,8 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     instance = new OwnInstance(context, settings, nodes, service);
     String group = Facts.quote(settings.group(), "");
     instances = "services/" + group + "/" + Facts.quote(service, "") + "/instances/";
+    lease = follower.lease;
+    lease.listen(() -> timer.execute(() -> keep(false)));
   }
 
   @Override
@@ -120,7 +128,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     }
   }
 
-  /** The next renewal sends the status, so that the application's thread never waits for a node. */
+  /** The timer sends the status, so that the application's thread never waits for a node. */
   private void follow(AvailabilityState state) {
     if (state instanceof ReadinessState) {
       status = state == ReadinessState.ACCEPTING_TRAFFIC ? "up" : "down";
@@ -186,25 +194,31 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       }
       synchronized (this) {
         isWanted = true;
-        isRegistered = false;
+        lease.setHeld(false);
         keep(true);
       }
     }
     context.publishEvent(new InstanceRegisteredEvent<>(this, instance));
   }
 
-  /** Registers or renews, and schedules its own next run. */
+  /** Registers or renews if that is due, and schedules its own next run. */
   private synchronized void keep(boolean isFirst) {
-    long pauseMs = settings.ttl().toMillis() / 3;
+    long pauseMs = RETRY_MS / 2 + ThreadLocalRandom.current().nextLong(RETRY_MS);
     try {
-      if (!(isRegistered && renew() && status.equals(sentStatus)) && isWanted) {
+      if (lease.isHeld() && lease.dueInMs() <= 0) {
+        renew();
+      }
+      if (isWanted && !(lease.isHeld() && status.equals(sentStatus)) && mayRegister()) {
         register();
       }
-      if (isRegistered && !isDrainChecked) {
-        checkDrain();
-      }
-      if (failure != null && isRegistered) {
-        LOG.info("the nodes hold this instance again");
+      if (lease.isHeld()) {
+        if (!isDrainChecked) {
+          checkDrain();
+        }
+        if (failure != null) {
+          LOG.info("the nodes hold this instance again");
+        }
+        pauseMs = Math.min(settings.ttl().toMillis() / 3, lease.dueInMs());
       }
       failure = null;
     } catch (IOException e) {
@@ -219,26 +233,46 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
         LOG.warn("cannot register or renew this instance, and trying on: " + e.getMessage());
       }
       failure = e.getClass();
-      pauseMs = RETRY_MS;
     }
     if (next != null) {
       next.cancel(false);
     }
-    if (isWanted || isRegistered) {
+    if (isWanted || lease.isHeld()) {
       next = timer.schedule(() -> keep(false), pauseMs, TimeUnit.MILLISECONDS);
     }
   }
 
-  private boolean renew() throws IOException {
+  /** An instance that cannot follow the services that it calls would fail its requests. */
+  private boolean mayRegister() {
+    String obstacle = follower.obstacle();
+    // The details in brackets differ from node to node.
+    String kind = obstacle.replaceFirst("(?s) [(].*", "");
+    if (!kind.isEmpty() && !kind.equals(loggedObstacle)) {
+      loggedObstacle = kind;
+      LOG.warn(
+          "this instance registers once a node answers its poll, because it has no disk cache of"
+              + " services: "
+              + obstacle);
+    }
+    return obstacle.isEmpty();
+  }
+
+  private void renew() throws IOException {
+    long sentNs = System.nanoTime();
     try {
-      nodes.send("PUT", path + "/lease", null, lease, Duration.ZERO);
+      if (lease.isPolled()) {
+        // The poll is late, and little time is left to wait for its node.
+        nodes.sendElsewhere("PUT", path + "/lease", lease.token);
+      } else {
+        nodes.send("PUT", path + "/lease", null, lease.token, Duration.ZERO);
+      }
+      lease.onRenewed(sentNs);
     } catch (Nodes.RejectedException e) {
       if (e.status != 404) {
         throw e;
       }
-      isRegistered = false;
+      lease.setHeld(false);
     }
-    return isRegistered;
   }
 
   private void register() throws IOException {
@@ -257,9 +291,11 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     path = instances + Facts.quote(registeredId, "");
     // If the response is lost, the nodes may have either status.
     sentStatus = null;
-    nodes.send("PUT", path, body, lease, Duration.ZERO);
+    long sentNs = System.nanoTime();
+    nodes.send("PUT", path, body, lease.token, Duration.ZERO);
+    lease.onRenewed(sentNs);
     sentStatus = (String) body.get("status");
-    isRegistered = true;
+    lease.setHeld(true);
     wasRegistered = true;
     String place = " in namespace " + settings.namespace() + ", group " + settings.group();
     place += "up".equals(sentStatus) ? "" : "; it gets no calls while it refuses traffic";
@@ -268,7 +304,8 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
 
   private void checkDrain() throws IOException {
     try {
-      nodes.send("POST", instances + NO_INSTANCE + "/drain", Json.object(), lease, Duration.ZERO);
+      nodes.send(
+          "POST", instances + NO_INSTANCE + "/drain", Json.object(), lease.token, Duration.ZERO);
     } catch (Nodes.RejectedException e) {
       if (e.status == 403) {
         LOG.error(
@@ -291,7 +328,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
         deregister();
       }
       synchronized (this) {
-        isRegistered = false;
+        lease.setHeld(false);
         path = null;
       }
     }
@@ -304,7 +341,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     Json drained;
     try {
       // The node may use a second more for the answers of other nodes.
-      drained = nodes.send("POST", path + "/drain", body, lease, timeout.plusSeconds(1));
+      drained = nodes.send("POST", path + "/drain", body, lease.token, timeout.plusSeconds(1));
     } catch (IOException e) {
       LOG.warn("cannot drain, and leaving without the callers' confirmation: " + e.getMessage());
       return false;
@@ -324,16 +361,9 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
 
   private void deregister() {
     try {
-      nodes.send("DELETE", path, null, lease, Duration.ZERO);
+      nodes.send("DELETE", path, null, lease.token, Duration.ZERO);
     } catch (IOException e) {
       LOG.warn("cannot deregister, so callers may call until the lease ends: " + e.getMessage());
     }
-  }
-
-  /** A token that is made here keeps a registration idempotent if its answer is lost. */
-  private static String newLease() {
-    byte[] secret = new byte[16];
-    new SecureRandom().nextBytes(secret);
-    return "ssl_" + Base64.getUrlEncoder().withoutPadding().encodeToString(secret);
   }
 }

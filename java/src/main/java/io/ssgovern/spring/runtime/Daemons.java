@@ -1,10 +1,25 @@
 package io.ssgovern.spring.runtime;
 
+import java.util.concurrent.SynchronousQueue;
 import java.util.concurrent.ThreadFactory;
+import java.util.concurrent.ThreadPoolExecutor;
+import java.util.concurrent.TimeUnit;
 
 /** Creates the starter's threads, which never keep a process alive. */
 public final class Daemons {
   private Daemons() {}
+
+  /** Returns a pool that starts each task at once, and drops tasks after its shutdown. */
+  public static ThreadPoolExecutor pool(String name) {
+    return new ThreadPoolExecutor(
+        0,
+        Integer.MAX_VALUE,
+        1,
+        TimeUnit.MINUTES,
+        new SynchronousQueue<>(),
+        named(name),
+        new ThreadPoolExecutor.DiscardPolicy());
+  }
 
   /** Returns a factory whose threads all have this name. */
   public static ThreadFactory named(String name) {

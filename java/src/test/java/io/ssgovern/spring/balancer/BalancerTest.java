@@ -196,21 +196,22 @@ class BalancerTest extends Fixture {
     services.put("orders", Arrays.asList(1));
     start();
     choose();
-    waitUntil(() -> !features.isEmpty());
+    waitUntil(() -> !node.features().isEmpty());
     assertEquals(
         Arrays.asList("call", "lane", "off:ssgovern.timeouts-and-retries", "route", "switch"),
-        features);
+        node.features());
   }
 
   @Test
   void pollNamesClientThatCannotObey() throws InterruptedException {
     services.put("orders", Arrays.asList(1));
     start("ssgovern.timeouts-and-retries", "true");
-    waitUntil(() -> !features.isEmpty());
-    assertEquals(Arrays.asList("call", "lane", "retries", "route", "switch", "timeouts"), features);
+    waitUntil(() -> !node.features().isEmpty());
+    assertEquals(
+        Arrays.asList("call", "lane", "retries", "route", "switch", "timeouts"), node.features());
     choose();
-    waitUntil(() -> features.contains("no-retries:LoadBalancerClient"));
-    assertTrue(features.contains("no-timeouts:LoadBalancerClient"));
+    waitUntil(() -> node.features().contains("no-retries:LoadBalancerClient"));
+    assertTrue(node.features().contains("no-timeouts:LoadBalancerClient"));
   }
 
   @Test

@@ -17,6 +17,7 @@ import java.net.InetSocketAddress;
 import java.nio.charset.StandardCharsets;
 import java.nio.file.Files;
 import java.nio.file.Path;
+import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
@@ -237,7 +238,7 @@ class ImportTest {
   private ItemPoll.Report refreshed() throws IOException {
     Imports imports = Imports.of(environment);
     Map<ItemImport, Item> used = imports.used;
-    return refresh.apply(imports.poll.send(used, used, ItemPoll.Report.APPLIED, ItemPoll.WAIT));
+    return refresh.apply(imports.poll.send(used, Duration.ZERO));
   }
 
   private ItemPoll.Report change(String content) throws IOException {

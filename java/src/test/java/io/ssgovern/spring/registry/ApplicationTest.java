@@ -44,7 +44,7 @@ class ApplicationTest extends Fixture {
   @ParameterizedTest
   @CsvSource({"408", "421", "503"})
   void startOutlastsPassingFaultsAndStopsWithoutThePause(int status) {
-    failures.put("", status);
+    failures.put("PUT", status);
     start("ssgovern.port", 80, "ssgovern.drain-pause", "1h");
     assertFalse(sent("PUT").isEmpty());
     context.close();
@@ -231,7 +231,9 @@ class ApplicationTest extends Fixture {
   void modeFullIncludesBothSwitchesAndReportsWhereItServes() throws InterruptedException {
     start("ssgovern.mode", "full", "ssgovern.port", 80, "eureka.instance.appname", "shop");
     assertEquals("shop", context.getBean(Registration.class).getServiceId());
-    waitUntil(() -> features.containsAll(Arrays.asList("full", "timeouts", "serves:127.0.0.1:80")));
+    waitUntil(
+        () ->
+            node.features().containsAll(Arrays.asList("full", "timeouts", "serves:127.0.0.1:80")));
   }
 
   @ParameterizedTest

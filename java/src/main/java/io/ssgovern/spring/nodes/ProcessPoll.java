@@ -1,0 +1,197 @@
+package io.ssgovern.spring.nodes;
+
+import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.rules.Facts;
+import java.io.IOException;
+import java.time.Duration;
+import java.util.Collections;
+import java.util.Map;
+import java.util.Objects;
+import java.util.UUID;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicLong;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+
+/**
+ * The one open request of this process: {@code pollAll}, for its services, items and lease.
+ *
+ * <p>Where a node lacks that route or rejects it, this sends {@code pollServices}, and the items
+ * and the lease use their own routes.
+ *
+ * <p>Invariant: a request omits the state only if the directly preceding one had the same state,
+ * and the same address has answered it.
+ */
+final class ProcessPoll extends LongPoll {
+  private static final Log LOG = LogFactory.getLog(ProcessPoll.class);
+  private static final long PAUSE_MS_MAX = 2_000;
+
+  /** The mean time until a node that has rejected {@code pollAll} is asked again. */
+  private static final long RETRY_NS = TimeUnit.SECONDS.toNanos(60);
+
+  final Lease lease;
+
+  private final Follower follower;
+  private final Nodes nodes;
+  private final String path;
+  private final String id;
+  private final AtomicLong serial = new AtomicLong();
+
+  /** Null unless the application imports items that this poll can carry. */
+  private final PolledItems items;
+
+  /** The state that the node at {@code polled} has, or null. */
+  private Map<String, Object> delivered;
+
+  private Address polled;
+  private volatile long lastNode;
+  private volatile boolean usesOldRoutes;
+  private long retryAtNs;
+  private volatile long nextRepollNs = System.nanoTime();
+
+  ProcessPoll(Follower follower, Nodes nodes, SsGovernProperties settings, PolledItems imported) {
+    super(nodes, PAUSE_MS_MAX);
+    this.follower = follower;
+    this.nodes = nodes;
+    path = "following/" + Facts.quote(settings.group(), "");
+    lease = new Lease(settings.ttl(), this::restart);
+    String shared = imported == null ? null : imported.join(nodes, settings.group(), this::restart);
+    id = shared == null ? UUID.randomUUID().toString() : shared;
+    items = shared == null ? null : imported;
+  }
+
+  @Override
+  protected void poll(Address node) throws IOException, InterruptedException {
+    // A failure or a move makes a new object, and the node may have been upgraded by then.
+    if (node != polled) {
+      polled = node;
+      delivered = null;
+      useOldRoutes(false);
+    } else if (usesOldRoutes && System.nanoTime() - retryAtNs >= 0) {
+      useOldRoutes(false);
+    }
+    if (usesOldRoutes) {
+      pollServices(node);
+      return;
+    }
+    try {
+      pollAll(node);
+    } catch (Nodes.RejectedException e) {
+      if (e.status != 403 && e.status != 404 && e.status != 405) {
+        throw e;
+      }
+      LOG.debug("using separate requests for services, items and the lease: " + e.getMessage());
+      retryAtNs = System.nanoTime() + RETRY_NS / 2 + ThreadLocalRandom.current().nextLong(RETRY_NS);
+      useOldRoutes(true);
+      lease.onNotPolled();
+      repeat();
+    }
+  }
+
+  private void useOldRoutes(boolean isNeeded) {
+    usesOldRoutes = isNeeded;
+    if (items != null) {
+      items.setCarried(!isNeeded);
+    }
+  }
+
+  private void pollServices(Address node) throws IOException, InterruptedException {
+    Map<String, Object> body = follower.state();
+    if (body == null) {
+      idle();
+    } else {
+      body.put("id", id);
+      follower.onAnswer(ask(node, path, body, WAIT));
+    }
+  }
+
+  private void pollAll(Address node) throws IOException, InterruptedException {
+    Map<String, Object> state = Json.object("services", follower.state());
+    state.put("items", items == null ? null : items.state());
+    state.put("lease", lease.state(follower.caller.name));
+    state.values().removeIf(Objects::isNull);
+    if (state.isEmpty() && serial.get() == 0) {
+      idle();
+    }
+    boolean isAtRest = state.equals(delivered);
+    delivered = null;
+    Object body = isAtRest ? Json.object("id", id, "serial", serial.get()) : withNewSerial(state);
+    Json answer =
+        ask(node, path + "/all", body, state.containsKey("lease") ? lease.pollWait() : WAIT);
+    if (answer.flag("resend")) {
+      if (!isAtRest) {
+        throw new IOException(node + " has ignored the state of this process");
+      }
+      repeat();
+    }
+    // After a lost lease, the node must get a state even if the next registration restores this.
+    delivered = answer.flag("lease_lost") ? null : state;
+    lastNode = (long) answer.number("node", 0);
+    if (answer.flag("move")) {
+      nodes.leave(node);
+    }
+    lease.onAnswer(answer);
+    if (items != null) {
+      items.onAnswer(answer);
+    }
+    follower.onAnswer(answer);
+  }
+
+  private Object withNewSerial(Map<String, Object> state) {
+    Map<String, Object> sent = Json.object("last_node", lastNode);
+    sent.putAll(state);
+    return Json.object("id", id, "serial", serial.incrementAndGet(), "state", sent);
+  }
+
+  @Override
+  protected void onFailure(Exception failure, int earlierFailures) {
+    if (earlierFailures % 60 == 0) {
+      String reason = failure instanceof IOException ? failure.getMessage() : failure.toString();
+      LOG.warn("cannot follow services, and keeping their last instances: " + reason);
+    }
+    lease.onNotPolled();
+    if (items != null && !usesOldRoutes) {
+      items.onFailure(failure);
+    }
+    follower.onFailure(failure);
+  }
+
+  @Override
+  protected void onRecovery() {
+    LOG.info("following services again");
+  }
+
+  /** Sends a request of {@code shareLimits}, which only the node of the poll can pass on. */
+  Json shareLimits(Map<String, Object> request) throws IOException {
+    request.put("id", id);
+    try {
+      return nodes.sendOnce(path + "/limits", request);
+    } catch (IOException e) {
+      // The poll may be open at another node, or with an earlier token.
+      if (!follower.isCutOff
+          && !(e instanceof Nodes.RejectedException)
+          && System.nanoTime() - nextRepollNs >= 0) {
+        nextRepollNs = System.nanoTime() + TimeUnit.SECONDS.toNanos(1);
+        restart();
+      }
+      throw e;
+    }
+  }
+
+  /** After {@link #stop}, reports that to the node, so that no drain waits for this process. */
+  void leave() {
+    Map<String, Object> services = follower.state();
+    try {
+      if (usesOldRoutes && services != null) {
+        services.putAll(Json.object("id", id, "services", Collections.emptyList()));
+        nodes.send("POST", path, services, null, Duration.ZERO);
+      } else if (!usesOldRoutes && serial.get() > 0) {
+        nodes.send("POST", path + "/all", withNewSerial(Json.object()), null, Duration.ZERO);
+      }
+    } catch (IOException e) {
+      LOG.debug("the node will forget this process by itself", e);
+    }
+  }
+}
