@@ -24,10 +24,10 @@ from benchmarks.harness.cpu import resident_bytes
 from benchmarks.harness.report import Result, Unit
 from benchmarks.peers.gateways import nginx_with
 from benchmarks.registry.node_cases import node
+from ssgovern.capabilities.polling.services.rendering import service_body
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
 from ssgovern.model import shard_of
-from ssgovern.protocols.polling.rendering import service_body
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.enforcers.starter import FULL
 

@@ -397,6 +397,10 @@ HTTP_WATCHES_MAX = 576
 """The most long polls and change streams, counted together. These places are divided fairly among
 the clients.
 """
+POLLING_PROGRAMS_DEFAULT = 12_000
+"""The default of `limits.polling_programs_max`: how many Spring starters and other polling programs
+one node serves. These places are divided fairly among the tokens.
+"""
 HTTP_EVENT_STREAMS_MAX = 288
 """The most open event streams. These places are divided fairly among the clients.
 
@@ -881,6 +885,12 @@ ADMISSION_WAIT_MS_MAX = 2_000
 """A connection that has waited this long is closed. Nacos's clients time out after 3 s."""
 ADMISSION_WAITING_MAX = 16_384
 """The most connections that wait for admission. Further ones are closed at once."""
+REBALANCE_MS = 600_000
+"""For this long after a node has become ready, the nodes with more than their share move Nacos's
+clients and polling programs.
+"""
+REBALANCED_PER_S = 50
+"""The most clients of one kind that a node moves for balance in a second."""
 OVERLOAD_DELAY_MS = 1_000
 """A node is overloaded while new or admitted clients keep waiting this long."""
 OVERLOAD_REPORTED_MS = 120_000

@@ -69,8 +69,9 @@ MOVED = {
     **_each(
         "capabilities.",
         "protocols.",
-        "nacos eureka consul zookeeper dns seata sentinel spring_config polling",
+        "nacos eureka consul zookeeper dns seata sentinel spring_config",
     ),
+    "protocols.polling": "capabilities.polling",
     **_each("capabilities.", "bridges.", "migrate kubernetes sites"),
     **{f"bridges.migrate.{old}": f"bridges.migrate.{new}" for old, new in _OF_MIGRATE.items()},
     "shop": "cli.demo.shop_services",

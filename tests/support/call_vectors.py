@@ -15,9 +15,9 @@ from collections.abc import Iterator
 from random import Random
 from typing import Any
 
+from ssgovern.capabilities.polling.services.rendering import service_body
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.model import Instance, Status
-from ssgovern.protocols.polling.rendering import service_body
 from ssgovern.sdk.calls.context import CARRIED, CURRENT, NO_CONTEXT, CallerIdentity
 from ssgovern.sdk.calls.guard import ServiceGuard
 from ssgovern.sdk.hooks.facts import LazyFacts

@@ -14,9 +14,9 @@ from hashlib import blake2b
 from random import Random
 from typing import Any
 
+from ssgovern.capabilities.polling.services.rendering import service_body
 from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.model import Instance
-from ssgovern.protocols.polling.rendering import service_body
 from ssgovern.sdk.calls.call import GovernedCall
 from ssgovern.sdk.calls.guard import Admission
 from ssgovern.sdk.calls.plans import counter_of

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.http import open_http
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.process import serve_protocols
 from ssgovern.sim.world.runtime import SimRuntime
@@ -12,7 +13,12 @@ from ssgovern.sim.world.runtime import SimRuntime
 ADDRESSES = "n1:7420,n2:7420,n3:7420"
 
 
-async def run_node(number: int, settings: Mapping[str, str], runtime: SimRuntime) -> None:
+async def run_node(
+    number: int,
+    settings: Mapping[str, str],
+    runtime: SimRuntime,
+    on_created: Callable[[Node], object] = lambda _: None,
+) -> None:
     """Run the node of the process `nNUMBER`."""
     flags: dict[str, str | bool | None] = {
         "cluster.candidates": "1@n1:7420,2@n2:7420,3@n3:7420",
@@ -27,4 +33,6 @@ async def run_node(number: int, settings: Mapping[str, str], runtime: SimRuntime
         **settings,
     }
     config = load_config(None, {}, flags)
-    await Node(config, runtime, on_ready=lambda _: None, serve_protocols=serve_protocols).run()
+    node = Node(config, runtime, open_http=open_http, serve_protocols=serve_protocols)
+    on_created(node)
+    await node.run()

@@ -19,7 +19,6 @@ from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
-from ssgovern.protocols.polling.service import PollingService
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.connecting.retries import RetrySchedule
@@ -487,9 +486,6 @@ class Site:
         self.telemetry = NearCollector(self.rig.registry)
         self.telemetry.runtime = self.runtime
         self.telemetry.access = Access(self.runtime.wall_ms, required=False)
-        self.polling = PollingService(self.rig.registry)
-        # No stand-in runs, so a poll finds no change.
-        self.polling.start = lambda work: work.close()
         self.rollouts = RolloutService(self.rig.registry)
         audit = Audit(self.runtime.wall_ms)
         self.rollouts.attach(self.cluster_client, self.services, self.runtime, audit)
@@ -538,7 +534,6 @@ class Site:
             "config": self.rig.configuration,
             "telemetry": self.telemetry,
             "rollouts": self.rollouts,
-            "polling": self.polling,
         }
 
     @property

@@ -34,6 +34,13 @@ class Descriptors:
         self.turned_away = 0
         """Connections refused for lack of descriptors."""
 
+    def connections_max(self, configured: int) -> int:
+        """Return a port's connection limit: the configured one, but at most half the descriptors.
+
+        Idle HTTP connections must not starve native clients of descriptors.
+        """
+        return min(configured, self.most // 2) if self.most else configured
+
     def are_short(self, transport: asyncio.BaseTransport | None) -> bool:
         """Whether the process is about to run out of file descriptors.
 

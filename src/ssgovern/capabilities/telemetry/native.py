@@ -77,7 +77,7 @@ def _clients(call: NativeRequest[pb.ServiceClientsRequest]) -> None:
     if call.try_admit():
         service: TelemetryService = call.service
         namespace, reach = call.request.namespace, call.reach_of("read")
-        call.reply(clients_here(service.registry, call.subscriptions, namespace, reach))
+        call.reply(clients_here(service.registry, call.subscribers(), namespace, reach))
 
 
 def _about_collectors(_request: object) -> model_pb2.ServiceKey:

@@ -9,7 +9,9 @@ collector.
 
 from __future__ import annotations
 
+import asyncio
 import hmac
+import math
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -56,6 +58,9 @@ def child_id(node_id: int) -> str:
     return f"node-{node_id}"
 
 
+_COLLECTORS_KEPT_S = 1.0
+
+
 @contextmanager
 def as_final() -> Iterator[None]:
     """Mark an UnavailableError that the block raises as not retryable.
@@ -85,6 +90,7 @@ class TelemetryService:
         """Sends the cluster's findings; None without a receivers file."""
         self.notice_facts: Callable[[], NoticeFacts] = NoticeFacts
         self._queries = 0
+        self._collectors: tuple[list[pb.CollectorAddress], float] = [], -math.inf
         self._answers = AnswerBytes()
 
     def add_facts(self, facts: NodeFacts) -> None:
@@ -138,6 +144,13 @@ class TelemetryService:
             own = child_id(self.node_id)
             found.setdefault(own, pb.CollectorAddress(id=own, node_id=self.node_id))
         return [found[id_] for id_ in sorted(found)[: limits.TELEMETRY_COLLECTORS_MAX]]
+
+    async def recent_collectors(self, cluster_client: ClusterClient) -> list[pb.CollectorAddress]:
+        """Return what `collectors` has returned in the last second, for thousands of programs."""
+        now_s = asyncio.get_running_loop().time()
+        if now_s - self._collectors[1] > _COLLECTORS_KEPT_S:
+            self._collectors = await self.collectors(cluster_client), now_s
+        return self._collectors[0]
 
     def _is_admitted(self, instance: Instance, port: int, proof: str = "proof") -> bool:
         if not self.access.enforced:

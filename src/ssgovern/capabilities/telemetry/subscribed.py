@@ -14,12 +14,12 @@ from itertools import islice
 from typing import TYPE_CHECKING, NamedTuple
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.core.registry.subscriptions import SubscriptionTable
+from ssgovern.core.registry.subscriptions import Target
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
 from ssgovern.model.topics import split_group
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.server.service.receiver import PushReceiver
+from ssgovern.server.service.receiver import SubscriberIdentity
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType
@@ -31,7 +31,7 @@ if TYPE_CHECKING:
 
 def clients_here(
     registry: RegistryService,
-    subscriptions: SubscriptionTable[PushReceiver],
+    subscribers: Iterable[tuple[SubscriberIdentity, Iterable[Target]]],
     namespace: str,
     reach: Reach | None,
     *,
@@ -49,9 +49,11 @@ def clients_here(
 
     most = limits.TELEMETRY_SUBSCRIPTIONS_MAX
     clients: defaultdict[bytes, pb.ServiceClient] = defaultdict(pb.ServiceClient)
-    for key, subscriber in islice(subscriptions.exact(), most):
+    exact = (
+        (who, key) for who, targets in subscribers for key in targets if isinstance(key, ServiceKey)
+    )
+    for who, key in islice(exact, most):
         if followed := _shared_item(key, namespace) if of_items else key.service * is_wanted(key):
-            who = subscriber.who
             clients[who.session_id].client_name = who.client_name
             # Only a gRPC library that reads xDS itself has this gap; see `enforcers/grpc.py`.
             clients[who.session_id].is_xds = "no-limit" in who.features.split()

@@ -7,7 +7,7 @@ subscribes to the rest on other nodes) and to a reach (the services that the cli
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Generic, TypeVar
 
@@ -134,13 +134,6 @@ class SubscriptionTable(Generic[S]):
                 del audience_of_masks[subscriber]
                 _forget_empty(self._masked, target.pattern)
         self.count -= 1
-
-    def exact(self) -> Iterator[tuple[ServiceKey, S]]:
-        """Yield (service, subscriber) for the subscriptions that name a service, not a pattern.
-
-        Do not change the table while iterating.
-        """
-        return ((key, each) for key, audience in self._exact.items() for each in audience)
 
     def has_audience(self, key: ServiceKey) -> bool:
         """Whether a service has any subscriber."""

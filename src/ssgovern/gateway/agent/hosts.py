@@ -112,17 +112,6 @@ class HostNames:
             _set(name, ())
 
 
-class UnresolvedNames:
-    """Stands for `HostNames` where the caller looks names up by itself."""
-
-    def follow(self, on_change: Callable[[], object], instances: Iterable[Instance]) -> None:
-        """Do nothing: no address can change."""
-
-    def resolved(self, instances: Iterable[Instance]) -> list[Instance]:
-        """Return the instances as they are."""
-        return [*instances]
-
-
 def _has_route(address: str) -> bool:
     """Whether this machine has a route to an address. Connecting by UDP sends nothing."""
     family = socket.AF_INET6 if ":" in address else socket.AF_INET

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal, NamedTuple
 
-from ssgovern.gateway.agent.hosts import HostNames, UnresolvedNames
+from ssgovern.gateway.agent.hosts import HostNames
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.topics import UNVERSIONED, Usage
 from ssgovern.runtime.tasks import TaskGroup, cancelled
@@ -25,7 +25,6 @@ from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import Change
-from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.rules.language.model import RuleSet
 
 SourceForm = Literal["own", "callee", "host"]
@@ -43,10 +42,8 @@ class AgentContext:
     """The proxy's own service. Called services are in its namespace and group."""
     labels: Mapping[str, str]
     features: Sequence[str]
-    hosts: HostNames | UnresolvedNames
+    hosts: HostNames
     announce: Callable[[str], object]
-    audience: AudienceIdentity | None = None
-    """The program that trials select on, if it is not this process."""
 
 
 class ServiceState(NamedTuple):
@@ -81,7 +78,6 @@ class ServiceSource:
             self._on_rules,
             labels=context.labels,
             features=context.features,
-            audience=context.audience,
         )
         self._is_known = False
         self._fault = ""

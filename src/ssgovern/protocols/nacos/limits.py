@@ -59,11 +59,6 @@ in which first a machine's further processes stop, and then its first one.
 """
 NACOS_HANDED_OVER_PER_S = 200
 """How many connections a stopping node moves in a second, unless its time requires more."""
-NACOS_REBALANCE_MS = 600_000
-"""For this long after a node has become ready, the nodes with more than their share move clients.
-"""
-NACOS_REBALANCED_PER_S = 50
-"""The most connections that one node moves for balance in a second."""
 NACOS_BATCH_MAX = 1_000
 """Instances in one batch."""
 NACOS_HELD_MAX = 10_000

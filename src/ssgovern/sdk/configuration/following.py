@@ -40,6 +40,9 @@ UsageOf = Callable[[str], Usage | None]
 It returns None if the version is not known yet.
 """
 
+IsInTrial = Callable[[str, ConfigVersion], bool]
+"""Given an item's name and its trial version, returns whether to use that version."""
+
 _CACHE_GRACE_S = 1.0
 """How long a program waits for a node before it starts from the disk cache."""
 _FETCH_RETRY_S = 1.0
@@ -66,6 +69,8 @@ class ItemSource(NamedTuple):
     fetch: Fetch
     find: Find
     is_own_address: Callable[[str], bool]
+    is_in_trial: IsInTrial | None = None
+    """Decides in place of `identity`, if the follower serves other programs."""
 
 
 class ItemFollower:
@@ -87,7 +92,8 @@ class ItemFollower:
         """
         self.versions: dict[str, ConfigVersion] = {}
         """The versions in use, by item name."""
-        self._watches, self._identity, self._fetch, self._find, self._is_own_address = source
+        self._watches, self._identity, self._fetch, self._find, self._is_own_address, _ = source
+        self._is_in_trial = source.is_in_trial
         self._targets = tuple(targets)
         self._on_versions = on_versions
         self._on_failed = on_failed
@@ -145,7 +151,7 @@ class ItemFollower:
         for watch in opened:
             self._watches.release(watch, self)
             for view in watch.views.values():
-                view.users = tuple(each for each in view.users if each != self._usage)
+                view.users = tuple(each for each in view.users if each != self.usage)
                 self._watches.report_again(view.key)
 
     def report(self, names: Iterable[str]) -> None:
@@ -177,7 +183,8 @@ class ItemFollower:
             self._pending.setdefault(name, found)
             self._apply_pending()
 
-    def _usage(self, name: str) -> Usage | None:
+    def usage(self, name: str) -> Usage | None:
+        """Return the version of an item in use, or None if its newest change is not applied."""
         if not self._is_open or name in self._unfetched or name in self._pending:
             return None
         received = self.versions.get(name)
@@ -241,8 +248,8 @@ class ItemFollower:
         self, view: TopicView[ReceivedDocument], fetched: ConfigVersion | None = None
     ) -> None:
         """Queue an item's pushed state. `fetched` supplies content that was not pushed."""
-        if self._usage not in view.users:
-            view.users += (self._usage,)
+        if self.usage not in view.users:
+            view.users += (self.usage,)
         name = view.key.service
         documents = view.documents
         pushed = self._select(name, documents)
@@ -272,13 +279,17 @@ class ItemFollower:
         """
         present: _Pushed | None = None
         for each in map(_Pushed._make, versions_in(documents)):
-            if (audience := each.version.audience) is None:
+            if each.version.audience is None:
                 present = each
-                continue
-            names = (*self._identity.names, *filter(self._is_own_address, audience.names))
-            if is_in(audience, self._identity._replace(names=names), name):
+            elif (self._is_in_trial or self._is_in_audience)(name, each.version):
                 return each
         return present
+
+    def _is_in_audience(self, name: str, trial: ConfigVersion) -> bool:
+        audience = trial.audience
+        assert audience is not None, "only a version with an audience is a trial"
+        names = (*self._identity.names, *filter(self._is_own_address, audience.names))
+        return is_in(audience, self._identity._replace(names=names), name)
 
     def _apply_pending(self) -> None:
         """Start using the pending item updates, except those of a release that has only partly

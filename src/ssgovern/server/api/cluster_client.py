@@ -30,6 +30,7 @@ from ssgovern.sdk.client.operating.observed import EventFilter, EventPage
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.remote_changes import RemoteChanges
+from ssgovern.server.service.relayed import RELAY_ROLE
 from ssgovern.transport.shares import Shares
 
 M = TypeVar("M", bound=Message)
@@ -47,6 +48,7 @@ class ClusterClient:
         self._registry: Registry | None = None
         self._followers: dict[tuple[type[DocumentView], int], Registry] = {}
         """Extra clients used only for subscriptions, by `DocumentView` class and number."""
+        self._relays: list[Registry] = []
         self._opening = asyncio.Lock()
         self._closed = False
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
@@ -76,15 +78,25 @@ class ClusterClient:
             return registry
         return registry._scoped(namespace or registry.namespace, reach)
 
-    def separate(self, namespace: str, client_name: str, address: str = "") -> Registry:
-        """Return a new client with a session of its own, which the caller opens and closes.
-
-        `address` is that of the program for which it subscribes, for the lists of subscribers.
-        """
+    def separate(self, namespace: str, client_name: str) -> Registry:
+        """Return a new client with a session of its own, which the caller opens and closes."""
         self._check_open()
-        registry = self._connect(namespace=namespace, client_name=client_name)
-        registry._session.hello.stated_address = address
-        return registry
+        return self._connect(namespace=namespace, client_name=client_name)
+
+    async def relay(self, node: NodeId) -> Registry:
+        """Open a client that follows topics for the subscribers of this node, whose id is `node`.
+
+        It reads from this node where it can, and no holder counts it as a subscriber. Raises the
+        same errors as `registry`.
+        """
+        async with self._opening:
+            self._check_open()
+            relay = self._connect()
+            relay._session._nodes.spread.local = node
+            await relay.open()
+            relay._session.introduce(roles=RELAY_ROLE)
+            self._relays.append(relay)
+            return relay
 
     async def events_of(self, namespace: str, only: EventFilter, timeout_ms: int) -> EventPage:
         """Return the newest events of a namespace that pass a filter, as many as a page holds."""
@@ -139,7 +151,7 @@ class ClusterClient:
         """Close all clients. Safe to call if they were never opened."""
         self._closed = True
         async with self._opening, TaskGroup() as tasks:
-            for client in (self._registry, *self._followers.values()):
+            for client in (self._registry, *self._followers.values(), *self._relays):
                 if client is not None:
                     tasks.create_task(client.close())
 

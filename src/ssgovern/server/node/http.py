@@ -90,7 +90,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
     server = HttpServer(
         front,
         runtime.wall_ms,
-        Bounds(connections_max=connections_max(whole, node.descriptors.most)),
+        Bounds(connections_max=node.descriptors.connections_max(whole.limits.connections_max)),
         node.descriptors,
         outside,
         front.body_bytes_max,
@@ -135,15 +135,6 @@ def _names(config: ServerConfig) -> tuple[str, ...]:
     """Return this node's host names and addresses from the configuration."""
     advertised = parse_address(config.advertised(config.listen.port or 1)).host
     return tuple(map(folded, (*config.http.hosts, *config.listen.hosts, advertised)))
-
-
-def connections_max(config: ServerConfig, descriptors: int) -> int:
-    """Return the configured connection limit, but at most half the file descriptor limit.
-
-    Idle HTTP connections must not starve native clients of descriptors.
-    """
-    most = config.limits.connections_max
-    return min(most, descriptors // 2) if descriptors else most
 
 
 def _of_capabilities(node: Node) -> Families:

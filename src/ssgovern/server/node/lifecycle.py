@@ -32,8 +32,12 @@ from ssgovern.server.service.audit import Audit
 
 if TYPE_CHECKING:
     from ssgovern.server.api.foreign.context import ProtocolContext
+    from ssgovern.server.api.foreign.port_loads import PortLoads
     from ssgovern.server.node.health.monitor import HealthMonitor
     from ssgovern.server.node.tls.ports import NodeTls
+    from ssgovern.server.service.applied import AppliedPositions
+    from ssgovern.transport.admission import Admission
+    from ssgovern.transport.descriptors import Descriptors
 
 Service = TypeVar("Service")
 Settings = TypeVar("Settings")
@@ -61,6 +65,12 @@ class RunContext(Generic[Service, Settings]):
     services: Mapping[str, Any]
     """The services of all capabilities, by name."""
     health: HealthMonitor
+    applied: AppliedPositions
+    """The positions that the node's subscribers have applied, and the waits for them."""
+    admission: Admission
+    """The queue of new clients. The node runs it only if another product's port is open."""
+    loads: PortLoads
+    descriptors: Descriptors
     _lifecycle: Lifecycle
 
     def start(self, work: Coroutine[None, None, None], name: str) -> None:

@@ -78,6 +78,7 @@ from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.lost import LostInstances
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
+from ssgovern.transport.admission import Admission
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.overload import OverloadReport
 from ssgovern.version import __version__
@@ -227,6 +228,7 @@ class Node:
         self._on_ready = on_ready or _ignore
         self.resident_bytes = resident_bytes or (lambda: 0)
         self.overload = OverloadReport()
+        self.admission = Admission(self.overload)
         self.descriptors = Descriptors(descriptors_max, self.overload)
         self.tls: NodeTls | None = None
         self.listening = False
@@ -593,6 +595,8 @@ class Node:
                 group.create_task(self._session_driver.run(self.server), name="sessions"),
                 group.create_task(self.run_access(), name="access"),
             ]
+            if self._config.http.port or self._config.protocols:
+                tasks.append(group.create_task(self.port_loads.run(), name="port-loads"))
             snapshots = group.create_task(self._snapshot_driver.run(), name="snapshots")
             # Let the tasks start before the first message can arrive.
             await asyncio.sleep(0)
@@ -651,6 +655,10 @@ class Node:
                 self.audit,
                 self.server.services,
                 self.health,
+                self.push.applied,
+                self.admission,
+                self.port_loads,
+                self.descriptors,
                 lifecycle,
             )
             await lifecycle.begin(run, context)

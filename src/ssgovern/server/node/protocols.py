@@ -35,10 +35,9 @@ from ssgovern.server.api.http.endpoints.leases import registrar_of
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.node.access.ticket_keys import TicketKeys
 from ssgovern.server.node.config.keys import ServerConfig
-from ssgovern.server.node.http import NodeBackend, connections_max
+from ssgovern.server.node.http import NodeBackend
 from ssgovern.server.node.node import Node
 from ssgovern.server.service.access import TOKEN
-from ssgovern.transport.admission import Admission
 from ssgovern.transport.overload import Shortage
 from ssgovern.wire.pb import applied_pb2
 
@@ -72,8 +71,7 @@ async def serving(
     items = TopicCache(node.cluster_client, ItemCopy, runtime.wall_ms, most, own)
     keys = _ticket_keys(node, runtime)
     await keys.refresh()
-    admission = Admission(node.overload)
-    admission.queue_delays.append(node.access_commands.passwords.delay_s)
+    node.admission.queue_delays.append(node.access_commands.passwords.delay_s)
     async with TaskGroup() as tasks, AsyncExitStack() as running:
 
         def start(work: Coroutine[None, None, None], name: str) -> None:
@@ -82,10 +80,9 @@ async def serving(
         start(services.run(), "service-cache")
         start(items.run(), "item-cache")
         start(keys.run(), "ticket-keys")
-        start(admission.run(), "admission")
-        start(node.port_loads.run(), "port-loads")
+        start(node.admission.run(), "admission")
         contexts = {
-            name: _context(name, node, config, runtime, services, items, keys, admission, start)
+            name: _context(name, node, config, runtime, services, items, keys, start)
             for name in config.protocols
         }
         node.protocol_responses = {name: each.responses for name, each in contexts.items()}
@@ -168,7 +165,6 @@ def _context(
     services: ServiceCache,
     items: ItemCache,
     keys: TicketKeys,
-    admission: Admission,
     start: Callable[[Coroutine[None, None, None], str], None],
 ) -> ProtocolContext:
     backend = _PortBackend(node, node.cluster_client, runtime)
@@ -217,11 +213,11 @@ def _context(
             name, registrar_of(backend), services, node.access, node.audit, node.port_loads.hold
         ),
         ProxySettings("", config.http.trusted_proxies),
-        connections_max(config, node.descriptors.most),
+        node.descriptors.connections_max(config.limits.connections_max),
         node.descriptors,
         tls,
         start,
-        admission,
+        node.admission,
         node.port_loads,
         shared_port=config.protocols[name].shared_port if node.is_supervised else 0,
         is_first_process=not node.is_supervised or config.node.id < limits.PROCESS_ID_STEP,

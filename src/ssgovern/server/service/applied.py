@@ -3,7 +3,7 @@
 Subscribers may report the position they have applied for each service (`PushReceiver.applied` is
 None for those that never report). This module finds the subscribers that lag and asks them to
 report. It runs no task: the push driver calls `check_wait` and `request_reports`. All state is
-local and in memory.
+local and in memory. The subscribers of the node's relay count too; see `relayed`.
 
 Invariants: a wait succeeds only if every reporting subscriber of this node has applied the
 position. That includes a subscriber that disconnected recently but still has a live session. A wait
@@ -26,8 +26,17 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.subscriptions import SubscriptionTable, Target
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey, SessionId, shard_of
 from ssgovern.model.topics import UNVERSIONED, Usage, split_group
-from ssgovern.server.service.receiver import PushReceiver
+from ssgovern.server.service.receiver import PushReceiver, SubscriberIdentity
 from ssgovern.server.service.registry import RegistryService
+from ssgovern.server.service.relayed import (
+    RELAY_ROLE,
+    UNCONFIRMED,
+    Confirmation,
+    NoRelay,
+    Relay,
+    RelayedSubscriber,
+    RelayedWait,
+)
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import applied_pb2
@@ -94,6 +103,7 @@ class Wait:
         "lagging_since_s",
         "position",
         "prompted",
+        "relayed",
         "reported",
         "target",
         "who",
@@ -124,6 +134,7 @@ class Wait:
         The wait keeps this record itself, because the node may evict a subscriber's report from
         memory before the wait ends.
         """
+        self.relayed = RelayedWait(key)
         self.is_over = False
 
     def __repr__(self) -> str:
@@ -147,6 +158,9 @@ class AppliedPositions:
         """
         self._recent: OrderedDict[ServiceKey, list[tuple[LogPosition, float]]] = OrderedDict()
         """Recently pushed positions of each service, with the time each was queued."""
+        self._relays: dict[PushReceiver, None] = {}
+        """The connections of nodes' relays, which are no subscribers themselves."""
+        self.relay: Relay = NoRelay()
         self.wake: Callable[[], None] = _nothing
         """Wakes the task that rechecks pending waits and asks subscribers for their positions."""
         self.on_delay: Callable[[float], None] = _ignore
@@ -186,6 +200,10 @@ class AppliedPositions:
         self, subscriber: PushReceiver, report: applied_pb2.Applied, now_s: float
     ) -> None:
         """Record a subscriber's report, ignoring services that it is not subscribed to."""
+        if report.roles == RELAY_ROLE or subscriber in self._relays:
+            self._relays[subscriber] = None
+            subscriber.applied = None
+            return
         applied = subscriber.applied
         if applied is None:
             applied = subscriber.applied = {}
@@ -235,6 +253,13 @@ class AppliedPositions:
             if not wait.laggards:
                 self.wake()
 
+    def on_relayed_progress(self, subscriber: RelayedSubscriber) -> None:
+        """Note that a subscriber of the relay has confirmed a change, or has left."""
+        for waits in self._waits.values():
+            for wait in waits:
+                if wait.relayed.on_progress(subscriber):
+                    self.wake()
+
     def _follows(self, subscriber: PushReceiver, key: ServiceKey) -> bool:
         return self._push.subscriptions.follows(subscriber, key)
 
@@ -250,6 +275,7 @@ class AppliedPositions:
 
         The client may keep routing by its cached instance lists while its session is alive.
         """
+        self._relays.pop(subscriber, None)
         self._asking.pop(subscriber, None)
         self._usages.pop(subscriber, None)
         for departed in list(islice(self._departed, 64)):
@@ -334,13 +360,14 @@ class AppliedPositions:
         if laggards is not None:
             self._forget_gone(wait.key, laggards)
             laggards.departed[:] = self._still_away(laggards.departed, wait.key, now_s)
-        if not laggards:
+        is_held_up = wait.relayed.is_held_up(self.relay, wait.target)
+        if laggards is None or not (laggards or is_held_up):
             # Recompute before reporting success: subscribers may have come or gone meanwhile.
             laggards = wait.laggards = self._lacking(wait, now_s)
         if laggards:
             self._prompt(wait, laggards, now_s)
             self._rouse(wait, laggards, now_s)
-        return not laggards
+        return not (laggards or is_held_up) and wait.relayed.is_applied(self.relay)
 
     def _target(self, key: ServiceKey, position: LogPosition) -> LogPosition | None:
         """Return the position that a subscriber must report to satisfy a wait for `position`.
@@ -406,7 +433,8 @@ class AppliedPositions:
             # because `_lacking` finds it in `_departed`.
 
     def _audience(self, key: ServiceKey) -> list[PushReceiver]:
-        return self._push.subscriptions.audience(key)
+        audience, relays = self._push.subscriptions.audience(key), self._relays
+        return [each for each in audience if each not in relays] if relays else audience
 
     def _prompt(self, wait: Wait, laggards: _Laggards, now_s: float) -> None:
         """Ask lagging subscribers to report; push again to those whose position is unknown."""
@@ -491,7 +519,28 @@ class AppliedPositions:
             response.lacking.append(_departed_row(gone, key))
         for each in silent[:named]:
             response.silent.append(self._row(each, key, now_s))
+        self._add_relayed(response, wait, now_s)
         return response
+
+    def _add_relayed(
+        self, response: applied_pb2.AwaitAppliedResponse, wait: Wait, now_s: float
+    ) -> None:
+        key, relayed, named = wait.key, wait.relayed, limits.AWAIT_APPLIED_NAMED_MAX
+        awaited = max(1, (relayed.target or wait.position).revision)
+        for each in self.relay.subscribers_of(key):
+            if (confirmed := each.confirmation(key)) is None:
+                continue
+            response.subscribers_total += 1
+            if relayed.lags(confirmed) and confirmed.position < wait.position:
+                response.lacking_total += 1
+                if len(response.lacking) < named:
+                    response.lacking.append(_relayed_row(each, confirmed, now_s))
+            if confirmed.usage.rejected_revision >= awaited:
+                response.rejected_total += 1
+                if len(response.rejected) < named:
+                    response.rejected.append(_relayed_row(each, confirmed, now_s))
+        response.node_lacks |= relayed.target is None
+        response.applied &= not (response.node_lacks or response.lacking_total)
 
     def page(
         self,
@@ -511,6 +560,9 @@ class AppliedPositions:
         behind = (each for each in self._audience(key) if each.who.session_id > after)
         found = nsmallest(size + 1, behind, key=lambda each: each.who.session_id)
         rows = [self._row(each, key, now_s) for each in found]
+        relayed = (each for each in self.relay.subscribers_of(key) if each.who.session_id > after)
+        first = nsmallest(size + 1, relayed, key=lambda each: each.who.session_id)
+        rows += (_relayed_row(each, each.confirmation(key) or UNCONFIRMED, now_s) for each in first)
         foreign = list(self.foreign_followers(key)) if of_ports or split_group(key.group)[0] else []
         if with_readers:
             known = {each.session_id for each in foreign}
@@ -536,24 +588,10 @@ class AppliedPositions:
     def _row(
         self, subscriber: PushReceiver, key: ServiceKey, now_s: float
     ) -> applied_pb2.ServiceSubscriber:
-        who, applied = subscriber.who, subscriber.applied
-        row = applied_pb2.ServiceSubscriber(
-            session_id=who.session_id,
-            client_name=who.client_name,
-            address=who.address,
-            says=applied is not None,
-            features=who.features,
-            roles=who.roles,
-            stated_address=who.stated_address,
-        )
-        if applied is not None:
-            position = applied.get(key, ORIGIN)
-            row.epoch, row.revision = position
-            row.version, row.rejection, _, row.warning = self._usage(subscriber, key)
-            since_s = self._lacks_since(key, applied)
-            if since_s is not None:
-                row.behind_ms = min(max(1, int((now_s - since_s) * 1000.0)), _UINT32_MAX)
-        return row
+        if (applied := subscriber.applied) is None:
+            return _row(subscriber.who, None, None, now_s)
+        confirmed = Confirmation(applied.get(key, ORIGIN), self._usage(subscriber, key))
+        return _row(subscriber.who, confirmed, self._lacks_since(key, applied), now_s)
 
     def _lacks_since(self, key: ServiceKey, applied: dict[ServiceKey, LogPosition]) -> float | None:
         has = applied.get(key)
@@ -571,7 +609,9 @@ class AppliedPositions:
         Scans a bounded number of subscribers, oldest changes first. Once all subscribers of a
         service are up to date, the service is skipped until it changes again.
         """
-        longest_s, room = 0.0, limits.APPLIED_SCAN_MAX
+        since = (each.lagging_since_s for each in self.relay.subscribers())
+        longest_s = now_s - min((each for each in since if each is not None), default=now_s)
+        room = limits.APPLIED_SCAN_MAX
         for key in list(self._recent):
             lacking = False
             for subscriber in self._audience(key):
@@ -595,6 +635,33 @@ def _shared_position(epoch: int, revision: int) -> LogPosition:
     This saves memory.
     """
     return LogPosition(epoch, revision)
+
+
+def _row(
+    who: SubscriberIdentity, confirmed: Confirmation | None, since_s: float | None, now_s: float
+) -> applied_pb2.ServiceSubscriber:
+    """Describe a subscriber that has lagged since `since_s`. It may never confirm anything."""
+    row = applied_pb2.ServiceSubscriber(
+        session_id=who.session_id,
+        client_name=who.client_name,
+        address=who.address,
+        says=confirmed is not None,
+        features=who.features,
+        roles=who.roles,
+        stated_address=who.stated_address,
+    )
+    if confirmed is not None:
+        row.epoch, row.revision = confirmed.position
+        row.version, row.rejection, _, row.warning = confirmed.usage
+    if since_s is not None:
+        row.behind_ms = min(max(1, int((now_s - since_s) * 1000.0)), _UINT32_MAX)
+    return row
+
+
+def _relayed_row(
+    subscriber: RelayedSubscriber, confirmed: Confirmation, now_s: float
+) -> applied_pb2.ServiceSubscriber:
+    return _row(subscriber.who, confirmed, subscriber.lagging_since_s, now_s)
 
 
 def _departed_row(gone: _Departed, key: ServiceKey) -> applied_pb2.ServiceSubscriber:

@@ -20,12 +20,14 @@ class ShareReport(_message.Message):
     def __init__(self, limit: _Optional[bytes] = ..., demand: _Optional[int] = ..., held: _Optional[int] = ..., leaves: _Optional[bool] = ...) -> None: ...
 
 class SharesRequest(_message.Message):
-    __slots__ = ("service", "reports")
+    __slots__ = ("service", "reports", "holder")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     REPORTS_FIELD_NUMBER: _ClassVar[int]
+    HOLDER_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     reports: _containers.RepeatedCompositeFieldContainer[ShareReport]
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., reports: _Optional[_Iterable[_Union[ShareReport, _Mapping]]] = ...) -> None: ...
+    holder: bytes
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., reports: _Optional[_Iterable[_Union[ShareReport, _Mapping]]] = ..., holder: _Optional[bytes] = ...) -> None: ...
 
 class ShareGrant(_message.Message):
     __slots__ = ("share", "due", "holders", "legacy_holders", "contended", "cold", "recovering")
@@ -46,10 +48,12 @@ class ShareGrant(_message.Message):
     def __init__(self, share: _Optional[int] = ..., due: _Optional[int] = ..., holders: _Optional[int] = ..., legacy_holders: _Optional[int] = ..., contended: _Optional[bool] = ..., cold: _Optional[bool] = ..., recovering: _Optional[bool] = ...) -> None: ...
 
 class SharesResponse(_message.Message):
-    __slots__ = ("grants",)
+    __slots__ = ("grants", "is_by_holder")
     GRANTS_FIELD_NUMBER: _ClassVar[int]
+    IS_BY_HOLDER_FIELD_NUMBER: _ClassVar[int]
     grants: _containers.RepeatedCompositeFieldContainer[ShareGrant]
-    def __init__(self, grants: _Optional[_Iterable[_Union[ShareGrant, _Mapping]]] = ...) -> None: ...
+    is_by_holder: bool
+    def __init__(self, grants: _Optional[_Iterable[_Union[ShareGrant, _Mapping]]] = ..., is_by_holder: _Optional[bool] = ...) -> None: ...
 
 class TakeRequest(_message.Message):
     __slots__ = ("service", "counter", "calls_per_s", "burst", "wait_s", "used", "asked", "share", "taken")

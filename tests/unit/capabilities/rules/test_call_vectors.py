@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from support import call_vectors, guard_vectors
 
-from ssgovern.protocols.polling import bodies
+from ssgovern.capabilities.polling.services import bodies
 from ssgovern.sdk.rules.language.model import Match
 
 FILE = Path(__file__).parents[3] / "vectors" / "calls.json"

@@ -141,7 +141,11 @@ def test_mutations_require_more_than_the_read_right() -> None:
     for operation in OPERATIONS:
         # A poll is a POST only because its list of services is too long for a URL, and
         # every caller of a service counts its calls against that service's shared limits.
-        if operation.method != "GET" and operation.id not in ("pollServices", "shareLimits"):
+        if operation.method != "GET" and operation.id not in (
+            "pollAll",
+            "pollServices",
+            "shareLimits",
+        ):
             assert operation.action != "read", operation.id
 
 

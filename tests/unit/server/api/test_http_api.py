@@ -528,7 +528,10 @@ def test_the_description_is_served_and_complete(site: Site) -> None:
 
 
 @pytest.mark.parametrize(
-    "operation", [each for each in OPERATIONS if each.method == "GET"], ids=lambda each: each.id
+    "operation",
+    # `test_http_fuzz.py` checks `getReporting`, which needs a whole node.
+    [each for each in OPERATIONS if each.method == "GET" and each.id != "getReporting"],
+    ids=lambda each: each.id,
 )
 def test_responses_match_their_schemas(operation: Operation, site: Site) -> None:
     """A response matches its documented type, with no extra or missing fields."""

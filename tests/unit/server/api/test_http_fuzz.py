@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import pytest
 from generated_requests import DOCUMENT, GeneratedRequest, requests_for
+from support.pollers import PolledCluster, with_polled_cluster
 from support.web import Site
 
+from ssgovern.capabilities.polling.operations import OPERATIONS as OF_POLLERS
 from ssgovern.server.api.http.bodies import Problem
 from ssgovern.server.api.http.operation import Operation
 from ssgovern.server.api.http.operations import OPERATIONS
+from ssgovern.server.api.http.port.app import HttpApp
+from ssgovern.server.node.http import NodeBackend
+
+Response = tuple[int, dict[str, str], bytes]
 
 
-async def ask(site: Site, request: GeneratedRequest) -> tuple[int, dict[str, str], bytes]:
+async def ask(front: HttpApp, request: GeneratedRequest) -> Response:
     """Call the application as the ASGI server would."""
     sent: list[dict[str, Any]] = []
     scope = {
@@ -35,10 +42,34 @@ async def ask(site: Site, request: GeneratedRequest) -> tuple[int, dict[str, str
     async def send(message: Any) -> None:
         sent.append(message)
 
-    async with asyncio.timeout(20):
-        await site.front(scope, receive, send)
+    async with asyncio.timeout(90):
+        await front(scope, receive, send)
     headers = {name.decode(): value.decode() for name, value in sent[0]["headers"]}
     return sent[0]["status"], headers, b"".join(each.get("body", b"") for each in sent[1:])
+
+
+def of_site(requests: Iterable[GeneratedRequest]) -> Iterator[Response]:
+    site = Site()
+    site.register("a", metadata={"k": "v"})
+    site.publish("x")
+    for request in requests:
+        print(request)
+        yield asyncio.run(ask(site.front, request))
+
+
+def of_whole_node(requests: Iterable[GeneratedRequest]) -> list[Response]:
+    """Polls need the node's own client, so they go to a simulated node."""
+    wanted, responses = list(requests), []
+
+    async def body(cluster: PolledCluster) -> None:
+        node = cluster.nodes[1]
+        front = HttpApp(NodeBackend(node, node.cluster_client, cluster.runtime))
+        for request in wanted:
+            print(request)
+            responses.append(await cluster.in_node(1, ask(front, request)))
+
+    with_polled_cluster(body)
+    return responses
 
 
 def takes_anything(operation: Operation) -> bool:
@@ -59,13 +90,9 @@ def test_no_request_makes_the_node_fail(
     operation: Operation, mode: str, cache: pytest.Cache
 ) -> None:
     """Every response matches the OpenAPI description, and none is a 5xx."""
-    site = Site()
-    site.register("a", metadata={"k": "v"})
-    site.publish("x")
     statuses = DOCUMENT["paths"][operation.path][operation.method.lower()]["responses"]
-    for request in requests_for(operation, mode, cache):
-        print(request)
-        status, headers, said = asyncio.run(ask(site, request))
+    responses = of_whole_node if operation in OF_POLLERS else of_site
+    for status, headers, said in responses(requests_for(operation, mode, cache)):
         assert status < 500, said
         if status == 404 and b"no such path" in said:
             continue  # wrong number of path segments

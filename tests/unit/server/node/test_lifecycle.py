@@ -46,7 +46,7 @@ async def live(steps: list[str], *names: str, joins: bool = True) -> None:
             await asyncio.sleep(0)
             steps.append(f"{context.name} closes")
 
-    unused: list[Any] = [None] * 11
+    unused: list[Any] = [None] * 15
     async with TaskGroup() as group:
         lifecycle = Lifecycle(group)
         for name in names:

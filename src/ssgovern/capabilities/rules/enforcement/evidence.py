@@ -62,7 +62,7 @@ class ServiceEvidence:
 
 def name_of(client: Subscriber) -> str:
     """Return how a client appears in a status."""
-    # A polling program's name has its host, and its address is that of the node.
+    # A polling program's name has its host, and its address may be that of a load balancer.
     return (
         client.client_name
         if "polls" in client.features

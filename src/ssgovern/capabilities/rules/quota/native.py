@@ -17,9 +17,17 @@ from ssgovern.wire.pb import quota_pb2
 _RIGHTS: dict[LimitSide, str] = {"callee": "register", "caller": "read"}
 
 
+def _holder_of(call: NativeRequest[quota_pb2.SharesRequest]) -> bytes:
+    """Only a node may name a holder, or a client could take another one's share."""
+    return call.request.holder if call.is_node else b""
+
+
 def _share(side: LimitSide, call: NativeRequest[quota_pb2.SharesRequest]) -> None:
     service: QuotaService = call.service
-    call.reply(service.share(side, call.session_id, call.request, call.now_ms / 1000.0))
+    holder = _holder_of(call)
+    response = service.share(side, holder or call.session_id, call.request, call.now_ms / 1000.0)
+    response.is_by_holder = bool(holder)
+    call.reply(response)
 
 
 def _take(side: LimitSide, call: NativeRequest[quota_pb2.TakeRequest]) -> None:

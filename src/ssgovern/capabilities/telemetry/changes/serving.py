@@ -60,7 +60,7 @@ def _item_changes(call: _Call) -> None:
 def _item_clients(call: NativeRequest[pb.ServiceClientsRequest]) -> None:
     if call.try_admit():
         registry, namespace = call.service.registry, call.request.namespace
-        call.reply(clients_here(registry, call.subscriptions, namespace, None, of_items=True))
+        call.reply(clients_here(registry, call.subscribers(), namespace, None, of_items=True))
 
 
 def _parsed(kind: type[M], call: _Call) -> M:

@@ -14,13 +14,14 @@ import asyncio
 import logging
 import math
 from collections import deque
-from collections.abc import Hashable, Sequence
+from collections.abc import Hashable
 
+from ssgovern.limits import REBALANCED_PER_S
 from ssgovern.protocols.nacos import limits
 from ssgovern.protocols.nacos.grpc.session import NacosPush, NacosSession
 from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.port_loads import SETTLED_S, TOLERATED_CLIENTS, surplus
 from ssgovern.server.api.foreign.tcp import TcpPort
-from ssgovern.wire.pb.peer_pb2 import PortLoad
 
 log = logging.getLogger("ssgovern.nacos")
 
@@ -28,25 +29,6 @@ _ROUND_S = 5.0
 _STEP_S = 0.25
 _SWITCH_STEPS = 4
 """How many steps a stopping node waits for a reset client before it closes the connection."""
-_SETTLED_S = 45.0
-"""A connection is moved for balance only at this age, so that one client is not passed around."""
-_TOLERATED_SHARE = 1.1
-_TOLERATED_CONNECTIONS = 20
-
-
-def surplus(protocol: str, own: PortLoad, others: Sequence[PortLoad]) -> int:
-    """Return how many connections a node should move for balance. `others` are the ready nodes."""
-    loads = [own, *others]
-    if not own.ready_ms or any(each.is_overloaded for each in loads):
-        return 0
-    # An imbalance that outlasts the window is the clients' own choice of addresses.
-    if all(each.ready_ms > limits.NACOS_REBALANCE_MS for each in others):
-        return 0
-    mine = own.connections[protocol]
-    share = sum(each.connections[protocol] for each in loads) / len(loads)
-    if mine <= max(share * _TOLERATED_SHARE, share + _TOLERATED_CONNECTIONS):
-        return 0
-    return int(mine - share)
 
 
 class ClientMoves:
@@ -79,7 +61,7 @@ class ClientMoves:
         loads, was_moving = self._loads, False
         while True:
             count = 0
-            if len(self._sessions) > _TOLERATED_CONNECTIONS and self._maybe_oldest() is not None:
+            if len(self._sessions) > TOLERATED_CLIENTS and self._maybe_oldest() is not None:
                 others = await loads.serving(self._protocol, loads.peers())
                 count = surplus(self._protocol, loads.own(), others)
             if count and not was_moving:
@@ -90,7 +72,7 @@ class ClientMoves:
     async def _move_in_one_round(self, count: int) -> None:
         before_s = self._loop.time() - _ROUND_S
         self._moved_s = {each: at_s for each, at_s in self._moved_s.items() if at_s > before_s}
-        count = min(count, int(limits.NACOS_REBALANCED_PER_S * _ROUND_S))
+        count = min(count, int(REBALANCED_PER_S * _ROUND_S))
         if not count:
             await asyncio.sleep(_ROUND_S)
         for _ in range(count):
@@ -102,7 +84,7 @@ class ClientMoves:
 
     def _maybe_oldest(self) -> NacosSession | None:
         for session, (_, since_s) in self._movable.items():
-            return session if self._loop.time() - since_s >= _SETTLED_S else None
+            return session if self._loop.time() - since_s >= SETTLED_S else None
         return None
 
     def _ask_to_move(self, session: NacosSession) -> None:

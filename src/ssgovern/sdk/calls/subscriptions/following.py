@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 
 from ssgovern.errors import ClosedError, PermissionDeniedError, SsGovernError, UnavailableError
@@ -18,11 +18,11 @@ from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA, Usage
 from ssgovern.runtime.tasks import TaskGroup, cancelled
 from ssgovern.sdk.client.capability import CapabilityClient
-from ssgovern.sdk.client.following.view import CompanionRevisions
+from ssgovern.sdk.client.following.documents import ReceivedDocument
+from ssgovern.sdk.client.following.view import CompanionRevisions, TopicView
 from ssgovern.sdk.client.following.watch import ShardPattern
-from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.configuration.configuration import ConfigCalls, item_source
-from ssgovern.sdk.configuration.following import ItemFollower
+from ssgovern.sdk.configuration.following import IsInTrial, ItemFollower
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.rules.enforcers.reports import REPORTED_BY_SDK
 from ssgovern.sdk.rules.language.items import item_group, item_prefix
@@ -62,13 +62,13 @@ class RuleFeed:
         *,
         labels: Mapping[str, str] | None = None,
         features: Sequence[str] | None = None,
-        audience: AudienceIdentity | None = None,
+        is_in_trial: IsInTrial | None = None,
         warning_of: Callable[[RuleDocument], str] = lambda _: "",
     ) -> None:
         """Create the feed. `labels` describe this program, and decide which trials include it.
 
         `features` are those of the rule language that this program obeys, by default the SDK's.
-        `audience` replaces this process in trials, if the feed serves another program.
+        `is_in_trial` selects the trials instead, if the feed serves other programs.
         `warning_of` says what the publisher of a document should learn from this program.
         """
         self.service = service
@@ -92,7 +92,7 @@ class RuleFeed:
         self._client = CapabilityClient("config", registry)
         self._on_rules = on_rules
         self._labels = labels
-        self._audience = audience
+        self._is_in_trial = is_in_trial
         self._warning_of = warning_of
         self._followers: dict[str, ItemFollower] = {}
         """The open followers, by the service whose documents they follow."""
@@ -149,6 +149,11 @@ class RuleFeed:
         for follower in self._followers.values():
             follower.report(view.key.service for view in follower.views)
 
+    def usages(self) -> Iterator[tuple[TopicView[ReceivedDocument], Usage | None]]:
+        """Yield the view of each document with its version in force; None while that is behind."""
+        for follower in self._followers.values():
+            yield from ((view, follower.usage(view.key.service)) for view in follower.views)
+
     # --- subscriptions ---------------------------------------------------------------------
 
     def pattern_of(self, service: str) -> ShardPattern:
@@ -195,10 +200,8 @@ class RuleFeed:
         """Follow a service's rules until the subscription fails, and return why it failed."""
         failures: asyncio.Queue[str] = asyncio.Queue(1)
         source = item_source(self._client, group, self._labels)
-        if self._audience is not None:
-            source = source._replace(identity=self._audience, is_own_address=lambda _: False)
         follower = ItemFollower(
-            source,
+            source._replace(is_in_trial=self._is_in_trial),
             [pattern],
             lambda _versions: self._on_versions(),
             partial(_offer, failures),

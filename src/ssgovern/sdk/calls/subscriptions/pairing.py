@@ -67,6 +67,11 @@ class RulePairing:
     def __repr__(self) -> str:
         return f"<RulePairing {self._view.key} waiting={self._waiting is not None}>"
 
+    @property
+    def is_holding_back(self) -> bool:
+        """Whether a received change waits for earlier ones, and must not be acknowledged yet."""
+        return self._waiting is not None and not self._is_overdue
+
     def close(self) -> None:
         """Stop waiting. An instance list that is still held back never takes effect."""
         self._stop_waiting()
@@ -87,7 +92,7 @@ class RulePairing:
         elif self._waiting is None:
             self._waiting = asyncio.create_task(self._look(), name=f"ssgovern {self!r}")
             self._overdue = asyncio.get_running_loop().call_later(HOLD_S, self._on_overdue)
-        if self._waiting is not None and not self._is_overdue:
+        if self.is_holding_back:
             self._set_holding(is_holding=True)
             return
         if feed.has_unapplied:
@@ -125,7 +130,7 @@ class RulePairing:
     def _usage(self, _name: str) -> Usage | None:
         # While an instance list is held back, return None so that the client does not report it as
         # applied. That report would end a drain too early.
-        return None if self._waiting is not None and not self._is_overdue else UNVERSIONED
+        return None if self.is_holding_back else UNVERSIONED
 
     def _set_holding(self, *, is_holding: bool, agrees: bool = True) -> None:
         cache = self._watches.cache

@@ -31,7 +31,7 @@ A node scores 1 for each shard that it can serve, plus up to this much for its r
 class Spread:
     """The client's ranking of nodes, and the nodes that it currently avoids."""
 
-    __slots__ = ("_avoided", "_map", "_own_shards", "_ranks", "_session_id")
+    __slots__ = ("_avoided", "_map", "_own_shards", "_ranks", "_session_id", "local")
 
     def __init__(
         self,
@@ -43,6 +43,8 @@ class Spread:
         self._map = shard_map
         self._own_shards = own_shards
         """Returns the shards in which the client has instances."""
+        self.local = NOBODY
+        """The node in whose process this client runs. It is preferred as the primaries are."""
         self._ranks: dict[NodeId, float] = {}
         self._avoided: dict[NodeId, tuple[float, float]] = {}
         """For each avoided node, two loop times: when to stop avoiding it, and when it failed."""
@@ -157,7 +159,8 @@ class Spread:
         return assigned
 
     def _primaries(self) -> dict[NodeId, None]:
-        return dict.fromkeys(map(self._map.primary_of, self._own_shards()))
+        primaries = dict.fromkeys(map(self._map.primary_of, self._own_shards()))
+        return primaries | {self.local: None} if self.local else primaries
 
     def _good_copies(self, shard: ShardId, now_s: float) -> list[NodeId]:
         row = self._map.rows.get(shard)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Awaitable, Callable, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 
 from ssgovern import limits
 from ssgovern.core.controller.state import NodeRow
@@ -27,6 +27,25 @@ log = logging.getLogger("ssgovern.node")
 _TICK_S = 0.25
 _ANNOUNCE_EVERY_S = 1.0
 _ANSWER_S = 1.0
+SETTLED_S = 45.0
+"""A client is moved for balance only after this time at a node, so that it is not passed around."""
+TOLERATED_CLIENTS = 20
+_TOLERATED_SHARE = 1.1
+
+
+def surplus(protocol: str, own: PortLoad, others: Sequence[PortLoad]) -> int:
+    """Return how many connections a node should move for balance. `others` are the ready nodes."""
+    loads = [own, *others]
+    if not own.ready_ms or any(each.is_overloaded for each in loads):
+        return 0
+    # An imbalance that outlasts the window is the clients' own choice of addresses.
+    if all(each.ready_ms > limits.REBALANCE_MS for each in others):
+        return 0
+    mine = own.connections[protocol]
+    share = sum(each.connections[protocol] for each in loads) / len(loads)
+    if mine <= max(share * _TOLERATED_SHARE, share + TOLERATED_CLIENTS):
+        return 0
+    return int(mine - share)
 
 
 class PortLoads:
@@ -43,7 +62,7 @@ class PortLoads:
         """`links` is None on a node that stands alone."""
         self.hold = hold
         self.connections: dict[str, Callable[[], int]] = {}
-        """Counts the connections of each open TCP port, by protocol."""
+        """Counts the connections of each open TCP port by protocol, and the polling programs."""
         self.before_stop: list[Callable[[], Awaitable[None]]] = []
         """Ports add what they must do at a clean stop, while the node still serves."""
         self._me = me

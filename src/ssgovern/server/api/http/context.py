@@ -43,8 +43,6 @@ class ApiContext:
         self.access = access
         self.pages = PageCache()
         self.watches = WaitingRequests()
-        self.item_polls = WaitingRequests()
-        """Apart from `watches`, so that configuration never crowds out discovery."""
         self.event_streams = WaitingRequests(limits.HTTP_EVENT_STREAMS_MAX)
         self.lingering = IdleSubscriptions()
         self.worker_queue = WorkerQueue(backend.runtime)
@@ -52,7 +50,6 @@ class ApiContext:
     def stop(self) -> None:
         """End all streams and long polls."""
         self.watches.stop()
-        self.item_polls.stop()
         self.event_streams.stop()
 
 

@@ -63,16 +63,11 @@ def note(
     )
 
 
-def is_forwarded(connection: NativeConnection) -> bool:
-    """Whether a connection's requests come from a node, which acts for its own callers."""
-    return connection.is_node or connection.host.access.takes_for_node(connection.token)
-
-
 def actor_of(connection: NativeConnection, *, audited: bool, action: str = "{}") -> Actor:
     """Return a request's caller. `action` is the audit's field, with a place for the verb."""
 
     def write(permit: Permit) -> None:
-        if not ((audited or connection.principal is None) and is_forwarded(connection)):
+        if not ((audited or connection.principal is None) and connection.is_of_node):
             permit.write(connection.host.audit, connection.peer, WAY, action.format(permit.verb))
 
     return Actor(connection.host.access, connection.principal, write)
@@ -152,7 +147,7 @@ def _propose(
 ) -> None:
     connection.take_slot()
     registry = connection.host.registry
-    author = request.author if is_forwarded(connection) else permit.actor.name
+    author = request.author if connection.is_of_node else permit.actor.name
     if isinstance(request, native_pb2.UpdateRequest):
         answer = replies.UpdateReply(
             connection,

@@ -48,6 +48,7 @@ from ssgovern.server.service.guards import (
 )
 from ssgovern.server.service.receiver import PushReceiver, SubscriberIdentity
 from ssgovern.server.service.registry import RegistryService
+from ssgovern.server.service.relayed import RELAY_ROLE
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import MessageType
@@ -111,7 +112,7 @@ class NativeRequest(Generic[R]):
         self.request = decode(operation.request, envelope.body)
         self.service: Any = connection.host.services.get(self.capability)
         """The capability's service object on this node."""
-        self.is_node = audit.is_forwarded(connection)
+        self.is_node = connection.is_of_node
         """Whether the client is a node that forwards the request of an authenticated caller."""
         self._audited = self.is_node and envelope.audited
         self._needs_guard = operation.action == GUARDED
@@ -198,7 +199,12 @@ class NativeRequest(Generic[R]):
 
     def subscribers(self) -> list[tuple[SubscriberIdentity, Collection[Target]]]:
         """Return this node's subscribed clients, each with its subscriptions."""
-        return [(e.who, e.subscriptions.values()) for e in self._connection.host.subscribed()]
+        host = self._connection.host
+        direct = (each for each in host.subscribed() if each.roles != RELAY_ROLE)
+        return [
+            *((each.who, each.subscriptions.values()) for each in direct),
+            *((each.who, each.topics()) for each in host.push.applied.relay.subscribers()),
+        ]
 
     def keep_unparked(self) -> None:
         """Read this client's later requests without delay, even after it has been idle."""

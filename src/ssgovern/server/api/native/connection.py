@@ -56,6 +56,7 @@ from ssgovern.server.service.guards import Permit
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.receiver import SubscriberIdentity
 from ssgovern.server.service.registry import RegistrationStreak, RegistryService
+from ssgovern.server.service.relayed import RELAY_ROLE
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import (
@@ -421,6 +422,9 @@ class NativeConnection(FrameConnection):
                 f"{len(report.services)} services applied in one message: at most "
                 f"{limits.APPLIED_PER_MESSAGE_MAX} are allowed"
             )
+        if report.roles == RELAY_ROLE and not self.is_of_node:
+            # Otherwise any client could hide from the lists of subscribers.
+            report.roles = ""
         if roles := report.roles:
             self.roles = roles[: limits.RULE_FEATURES_CHARS_MAX]
         host.push.applied.on_report(self, report, host.now_ms() / 1000.0)
@@ -439,7 +443,7 @@ class NativeConnection(FrameConnection):
 
     def on_closed(self, cause: Exception | None) -> None:
         host = self.host
-        if self.applied is not None:
+        if self.applied is not None or self.roles == RELAY_ROLE:
             targets = self.subscriptions.values()
             host.push.applied.gone(self, targets, host.now_ms() / 1000.0)
         self.host.closed(self)
@@ -511,6 +515,11 @@ class NativeConnection(FrameConnection):
     def schedule_catch_up(self) -> None:
         """Schedule the pushes that this connection has missed."""
         self.host.wants_catch_up(self)
+
+    @property
+    def is_of_node(self) -> bool:
+        """Whether the client is a node, which acts for its own callers."""
+        return self.is_node or self.host.access.takes_for_node(self.token)
 
     @property
     def who(self) -> SubscriberIdentity:

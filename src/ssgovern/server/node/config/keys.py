@@ -475,9 +475,13 @@ class LimitsConfig(Section):
         Field(
             ge=1,
             le=1_000_000,
-            description="services, and as many items, followed for other registries' clients",
+            description="services, and as many items, followed for starters and other clients",
         ),
     ] = limits.FOREIGN_FOLLOWED_DEFAULT
+    polling_programs_max: Annotated[
+        int,
+        Field(ge=1, le=1_000_000, description="Spring starters and other programs that poll"),
+    ] = limits.POLLING_PROGRAMS_DEFAULT
 
 
 class LogConfig(Section):

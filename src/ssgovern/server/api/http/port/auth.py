@@ -501,7 +501,7 @@ def _is_renewal(path: str) -> bool:
     is_report = path.count("/") == REPORT.count("/") and path.split("/")[-2] == "checks"
     below = path.split("/")[FOLLOWING.count("/") - 1 :]
     is_poll = len(below) > 1 and below[0] == "following"
-    is_poll = is_poll and below[2:] in ([], ["limits"], ["items"])
+    is_poll = is_poll and below[2:] in ([], ["limits"], ["items"], ["all"])
     return is_of_one or is_report or (is_poll and path.startswith(PREFIX)) or path == RENEWALS
 
 

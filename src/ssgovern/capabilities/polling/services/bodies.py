@@ -16,6 +16,9 @@ SERVICES_MAX = 256
 Patterns = list[str]
 Conditions = dict[str, Patterns]
 Digest = Annotated[str, Field(pattern=r"^[0-9a-f]{32}$")]
+ProgramId = Annotated[
+    str, Field(min_length=8, max_length=64, description="random, and new for each process")
+]
 _BATCH_MAX = 256
 
 
@@ -48,12 +51,9 @@ class FollowedAsk(Ask):
     )
 
 
-class FollowAsk(Ask):
-    """A program, and everything that it follows."""
+class ServicesState(Ask):
+    """A program, and the services that it follows."""
 
-    in_audit: ClassVar[bool] = False
-
-    id: str = Field(min_length=8, max_length=64, description="random, and new for each process")
     name: Name = Field(min_length=1, description="names the program to operators")
     host: Name = Field(default="", description="its machine; decides which trials include it")
     labels: Metadata = Field(default={}, description="its `version`, `zone` and metadata")
@@ -68,6 +68,14 @@ class FollowAsk(Ask):
     services: list[FollowedAsk] = Field(
         default=[], max_length=SERVICES_MAX, description="none: the program stops following"
     )
+
+
+class FollowAsk(ServicesState):
+    """A program, and everything that it follows."""
+
+    in_audit: ClassVar[bool] = False
+
+    id: ProgramId
 
 
 class FollowedInstance(Body):

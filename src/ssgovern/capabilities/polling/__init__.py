@@ -7,11 +7,10 @@ from typing import TYPE_CHECKING
 from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
-    import ssgovern.protocols.polling.items.operation
-    import ssgovern.protocols.polling.operations
-    import ssgovern.protocols.polling.service
+    import ssgovern.capabilities.polling.operations
+    import ssgovern.capabilities.polling.service
 
-    here = ssgovern.protocols.polling
+    here = ssgovern.capabilities.polling
 else:
     here = LazyModule(__name__)
 
@@ -21,7 +20,10 @@ def _describe() -> Capability[here.service.PollingService, None]:
         "polling",
         service=lambda: here.service.PollingService,
         run=lambda: here.service.run,
-        http=lambda: (*here.operations.OPERATIONS, here.items.operation.POLL_ITEMS),
+        operations=lambda: here.service.OPERATIONS,
+        http=lambda: here.operations.OPERATIONS,
+        metrics=lambda: here.service.PollingService.families,
+        facts=lambda: here.service.PollingService.add_facts,
     )
 
 

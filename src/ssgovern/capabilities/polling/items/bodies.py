@@ -1,21 +1,15 @@
-"""The operation `pollItems`, and its bodies."""
+"""The bodies of `pollItems`."""
 
 from __future__ import annotations
 
-from importlib import import_module
 from typing import ClassVar
 
 from pydantic import Field
 
 from ssgovern import limits
-from ssgovern.errors import ErrorCode
-from ssgovern.protocols.polling.bodies import FollowQuery
-from ssgovern.server.api.http.answers import Answer, Stream
+from ssgovern.capabilities.polling.services.bodies import ProgramId
 from ssgovern.server.api.http.bodies import Body
-from ssgovern.server.api.http.context import ApiContext
-from ssgovern.server.api.http.operation import FOLLOWING, FORWARDED, Handle, Operation
 from ssgovern.server.api.http.parameters import Ask, Metadata, Name
-from ssgovern.server.api.http.request import ApiRequest
 
 _ITEMS_MAX = 128
 
@@ -29,12 +23,9 @@ class PolledItemAsk(Ask):
     version: int = Field(default=0, ge=0, lt=1 << 63, description="the version in use; 0 for none")
 
 
-class ItemsPollAsk(Ask):
+class ItemsState(Ask):
     """A program, and what it has done with the items that it follows."""
 
-    in_audit: ClassVar[bool] = False
-
-    id: str = Field(min_length=8, max_length=64, description="random, and new for each process")
     name: Name = Field(min_length=1, description="names the program to operators")
     aliases: list[Name] = Field(
         default=[], max_length=8, description="other names by which a trial can select it"
@@ -57,6 +48,14 @@ class ItemsPollAsk(Ask):
     )
 
 
+class ItemsPollAsk(ItemsState):
+    """A program, and what it has done with the items that it follows."""
+
+    in_audit: ClassVar[bool] = False
+
+    id: ProgramId
+
+
 class PolledItem(Body):
     """The version of an item that the program should use."""
 
@@ -74,23 +73,3 @@ class PolledItems(Body):
     """The items whose tags differ from the received ones. Use all of them together."""
 
     items: list[PolledItem]
-
-
-async def _follow(context: ApiContext, request: ApiRequest) -> Answer | Stream:
-    handle: Handle = import_module("ssgovern.protocols.polling.items.handler").follow
-    return await handle(context, request)
-
-
-POLL_ITEMS = Operation(
-    "pollItems",
-    f"{FOLLOWING}/items",
-    "Wait for some configuration items to change, and report the versions in use",
-    PolledItems,
-    _follow,
-    FollowQuery,
-    (*FORWARDED, ErrorCode.NOT_FOUND),
-    method="POST",
-    body=ItemsPollAsk,
-    anywhere=True,
-    action="config-read",
-)

@@ -1,4 +1,4 @@
-"""Writes a service as `pollServices` sends it. Pure.
+"""Writes a service as the polls send it, once for all programs that get the same. Pure.
 
 The rules are parsed, ordered and complete with their defaults, so a follower needs no grammar.
 `sdk/rules/enforcers/starter.py` lists what a follower obeys.
@@ -9,15 +9,118 @@ from __future__ import annotations
 from base64 import b64encode
 from collections.abc import Collection, Iterable
 from hashlib import blake2b
-from typing import Any
+from typing import Any, NamedTuple
 
+from pydantic_core import to_json
+
+from ssgovern.capabilities.polling.services import bodies
 from ssgovern.model import Instance
-from ssgovern.protocols.polling import bodies
 from ssgovern.sdk.calls.plans import labels_read_by_callee
 from ssgovern.sdk.client.following.balancer import lacks_only_health
-from ssgovern.sdk.rules.enforcers.starter import FULL, applies_incoming
+from ssgovern.sdk.rules.enforcers.starter import DUBBO_LANES, FULL, SERVES_HTTP, applies_incoming
 from ssgovern.sdk.rules.language import model
 from ssgovern.sdk.rules.language.matching import labels_of
+
+_CHANGES_KEPT = 16
+"""A program that is further behind than this gets the whole list."""
+_NO_INSTANCES: tuple[Instance, ...] = ()
+
+
+class Variant(NamedTuple):
+    """What decides how a service is written for a program."""
+
+    own: bool
+    features: frozenset[str]
+
+    @classmethod
+    def of(cls, features: Collection[str], *, own: bool) -> Variant:
+        """Return the variant for a program with these features."""
+        decisive = (FULL, DUBBO_LANES, SERVES_HTTP) if own else (FULL,)
+        return cls(own, frozenset(each for each in decisive if each in features))
+
+
+class ServiceRendering:
+    """One variant of a service as JSON. A change encodes only the instances that it concerns."""
+
+    __slots__ = (
+        "_changes",
+        "_deltas",
+        "_encoded",
+        "_head",
+        "_listed",
+        "_problem",
+        "_rules",
+        "_rules_json",
+        "_variant",
+        "tag",
+        "whole",
+    )
+
+    def __init__(self, name: str, variant: Variant, problem: str | None = None) -> None:
+        self.tag = ""
+        """A digest of the rest of `whole`, so it is the same on every node."""
+        self.whole = b""
+        """The service as a `FollowedService`."""
+        self._variant = variant
+        self._head = b'{"service":%b,"own":%b' % (to_json(name), to_json(variant.own))
+        self._problem = to_json(problem)
+        self._rules: model.RuleSet | None = None
+        self._rules_json = b""
+        self._listed = _NO_INSTANCES
+        self._encoded: dict[str, tuple[Instance, bytes]] = {}
+        self._changes: list[tuple[str, list[str]]] = []
+        """For each recent change, the tag before it and the ids of the instances concerned."""
+        self._deltas: dict[str, bytes] = {}
+
+    def update(self, rules: model.RuleSet, listed: tuple[Instance, ...]) -> None:
+        """Bring `tag` and `whole` up to date. This costs nothing if both arguments are the same."""
+        listed = _NO_INSTANCES if self._variant.own else listed
+        if rules is self._rules and listed is self._listed:
+            return
+        if rules is not self._rules:
+            self._rules, self._rules_json = rules, _rules_for(rules, self._variant)
+        changed = [] if listed is self._listed else self._encode(listed)
+        instances = b",".join([encoded for _, encoded in self._encoded.values()])
+        tag = blake2b(self._document("", instances), digest_size=12).hexdigest()
+        if tag != self.tag:
+            self._changes = [*self._changes[1 - _CHANGES_KEPT :], (self.tag, changed)]
+            self.tag, self.whole, self._deltas = tag, self._document(tag, instances), {}
+
+    def since(self, tag: str) -> bytes:
+        """Return the changes since a tag as a `ChangedService`, or `whole` if that is as good."""
+        if (delta := self._deltas.get(tag)) is not None:
+            return delta
+        changed: dict[str, None] = {}
+        for before, ids in reversed(self._changes) if tag else ():
+            changed |= dict.fromkeys(ids)
+            if 2 * len(changed) >= len(self._encoded):
+                break
+            if before == tag:
+                encoded = self._encoded
+                instances = b",".join([encoded[each][1] for each in changed if each in encoded])
+                removed = [each for each in changed if each not in encoded]
+                more = b',"since":%b,"removed":%b' % (to_json(tag), to_json(removed))
+                return self._deltas.setdefault(tag, self._document(self.tag, instances, more))
+        return self.whole
+
+    def _encode(self, listed: tuple[Instance, ...]) -> list[str]:
+        """Replace the list, and return the ids of the instances that came, changed or left."""
+        before, self._encoded, self._listed = self._encoded, {}, listed
+        changed = []
+        for each in listed:
+            known = before.get(each.id)
+            if known is not None and known[0] is each:
+                self._encoded[each.id] = known
+            elif lacks_only_health(each):
+                encoded = _instance(each, FULL in self._variant.features).model_dump_json().encode()
+                self._encoded[each.id] = each, encoded
+                if known is None or known[1] != encoded:
+                    changed.append(each.id)
+        return changed + sorted(before.keys() - self._encoded.keys())
+
+    def _document(self, tag: str, instances: bytes, more: bytes = b"") -> bytes:
+        parts = self._head, tag.encode(), self._problem, instances, self._rules_json, more
+        return b'%b,"tag":"%b","problem":%b,"instances":[%b],"rules":%b%b}' % parts
 
 
 def service_body(
@@ -26,24 +129,19 @@ def service_body(
     instances: Iterable[Instance] = (),
     *,
     own: bool = False,
-    problem: str | None = None,
     features: Collection[str] = (),
 ) -> bodies.FollowedService:
-    """Return a service for a program with these features. Its tag is a digest of the rest."""
-    is_full = FULL in features
-    if own:
-        incoming = (each for each in rules.limits if applies_incoming(each, features))
+    """Return a service as a program with these features reads it."""
+    rendering = ServiceRendering(name, Variant.of(features, own=own))
+    rendering.update(rules, tuple(instances))
+    return bodies.FollowedService.model_validate_json(rendering.whole)
+
+
+def _rules_for(rules: model.RuleSet, variant: Variant) -> bytes:
+    if variant.own:
+        incoming = (each for each in rules.limits if applies_incoming(each, variant.features))
         rules = model.RuleSet(lanes=rules.lanes, limits=tuple(incoming))
-    body = bodies.FollowedService(
-        service=name,
-        own=own,
-        tag="",
-        problem=problem,
-        instances=[_instance(each, is_full) for each in instances if lacks_only_health(each)],
-        rules=_rules(rules, is_full),
-    )
-    tag = blake2b(body.model_dump_json().encode(), digest_size=12).hexdigest()
-    return body.model_copy(update={"tag": tag})
+    return _rules(rules, FULL in variant.features).model_dump_json().encode()
 
 
 def _instance(instance: Instance, is_full: bool) -> bodies.FollowedInstance:

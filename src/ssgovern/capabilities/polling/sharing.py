@@ -1,20 +1,22 @@
 """Handles `shareLimits`: passes a polling program's requests on to the primary of a service.
 
-They travel in the session of the program's stand-in. So the primary sees the program as it sees an
-SDK client, and divides one limit among programs of both kinds.
+They name the program as the holder of its shares. So the primary sees it as it sees an SDK client,
+and divides one limit among programs of both kinds.
 """
 
 from __future__ import annotations
 
 import asyncio
+from functools import partial
 from typing import TypeVar
 
 from google.protobuf.message import Message
 
-from ssgovern.errors import ClosedError, SsGovernError, UnavailableError
+from ssgovern.capabilities.polling.programs import session_id_of
+from ssgovern.capabilities.polling.service import PollingService
+from ssgovern.capabilities.polling.services import bodies
+from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import valid_key
-from ssgovern.protocols.polling import bodies
-from ssgovern.protocols.polling.service import PollerKey, PollingService
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.calls.limiters.shared_limits import ask_primary
 from ssgovern.sdk.rules.language.items import check_service
@@ -27,7 +29,7 @@ from ssgovern.wire.pb import quota_pb2
 M = TypeVar("M", bound=Message)
 
 _RIGHTS = {"callee": "register", "caller": "read"}
-"""As on the native port. The stand-in itself may do everything."""
+"""As on the native port. The node's own client may do everything."""
 _NO_POLL = "this node has no poll of the program: send the request to the node that it polls"
 
 
@@ -40,15 +42,17 @@ async def share(context: ApiContext, request: ApiRequest) -> Answer:
     if context.access is not None:
         context.access.check(request.scope.get(WHO), _RIGHTS[asked.side], *key)
     polling: PollingService = context.backend.services["polling"]
-    stand_in = polling.stand_ins.get(PollerKey(request.caller, namespace, group, asked.id))
-    if stand_in is None or stand_in.is_over:
+    holder = session_id_of(request.caller, namespace, group, asked.id)
+    programs = polling.programs(context.backend)
+    if programs.find(holder) is None:
         raise UnavailableError(_NO_POLL)
-    client, service = stand_in.registry.capability("rules"), key_to_wire(key)
+    registry = await context.backend.cluster_client.registry(namespace)
+    client, service = registry.capability("rules"), key_to_wire(key)
 
     async def ask(verb: str, message: Message, answer: type[M]) -> M:
         return await ask_primary(client, key, f"{verb}-at-{asked.side}", message, answer)
 
-    shares = quota_pb2.SharesRequest(service=service)
+    shares = quota_pb2.SharesRequest(service=service, holder=holder)
     for report in asked.reports:
         shares.reports.add(**report.model_dump() | {"limit": bytes.fromhex(report.limit)})
     granted = quota_pb2.SharesResponse()
@@ -62,11 +66,12 @@ async def share(context: ApiContext, request: ApiRequest) -> Answer:
                 take = quota_pb2.TakeRequest(service=service, **fields)
                 decided.append(tasks.create_task(ask("take", take, quota_pb2.TakeResponse)))
             if asked.reports or not asked.takes:
-                granted = await ask("share", shares, quota_pb2.SharesResponse)
+                send = partial(ask, "share", answer=quota_pb2.SharesResponse)
+                granted = await programs.joint_shares.ask(asked.side, shares, send)
     except* SsGovernError as errors:
         failure = errors.exceptions[0]
     if failure is not None:
-        raise UnavailableError(_NO_POLL) if isinstance(failure, ClosedError) else failure
+        raise failure
     return Answer(
         bodies.SharedLimitsAnswer(
             grants=[*map(_grant, granted.grants)],

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from ssgovern.errors import InvalidArgumentError, NotFoundError
+from ssgovern.capabilities.polling.service import PollingService
+from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, valid_key
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.bodies import Body
@@ -38,19 +39,18 @@ async def _reporting(context: ApiContext, request: ApiRequest) -> Answer:
     from ssgovern.sdk.telemetry import collector_discovery, settings
 
     key = valid_key(request.path["namespace"], DEFAULT_GROUP, request.path["service"])
-    access, who, cluster = context.access, request.scope.get(WHO), context.backend.cluster_client
+    access, who, services = context.access, request.scope.get(WHO), context.backend.services
     if access is not None and not access.allows(who, "register", key):
         access.check(who, "telemetry-write", *key)
-    telemetry = context.backend.services.get("telemetry")
-    found = [] if telemetry is None else await telemetry.collectors(cluster)
-    items = (await cluster.registry(key.namespace)).configuration
+    polling: PollingService = services["polling"]
+    programs, telemetry = polling.programs(context.backend), services.get("telemetry")
+    found = [] if telemetry is None else await telemetry.recent_collectors(programs.cluster)
     changes: dict[str, object] = {}
     problem = ""
     for name in (settings.NAMESPACE_ITEM, settings.item_of(key.service)):
+        version = await programs.copies.read_item(key._replace(service=name))
         try:
-            changes |= collector_discovery.read_item(name, await items.get(name, masked=True))
-        except NotFoundError:
-            continue
+            changes |= {} if version is None else collector_discovery.read_item(name, version)
         except InvalidArgumentError as error:
             problem = f"{name} is ignored: {error.message}"
     body = Reporting(

@@ -1,0 +1,62 @@
+"""The bodies of `pollAll`, which joins `pollServices`, `pollItems` and the renewal of a lease."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from pydantic import Field
+
+from ssgovern.capabilities.polling.items.bodies import ItemsState, PolledItem
+from ssgovern.capabilities.polling.services.bodies import FollowedService, ProgramId, ServicesState
+from ssgovern.server.api.http.bodies import Body, Problem
+from ssgovern.server.api.http.parameters import Ask, Name
+
+
+class HeldLease(Ask):
+    """The lease of the program's instance, which each poll renews."""
+
+    service: Name = Field(description="in the group of the path")
+    token: str = Field(max_length=64)
+
+
+class ProgramState(Ask):
+    """Everything that a program follows and holds. With no part, the program leaves."""
+
+    services: ServicesState | None = None
+    items: ItemsState | None = None
+    lease: HeldLease | None = None
+    last_node: int = Field(
+        default=0, ge=0, lt=1 << 63, description="the `node` of its last answer without `resend`"
+    )
+
+
+class PollAllAsk(Ask):
+    """A program, and its state if that has changed."""
+
+    in_audit: ClassVar[bool] = False
+
+    id: ProgramId
+    serial: int = Field(ge=1, lt=1 << 63, description="higher for each request that has `state`")
+    state: ProgramState | None = Field(
+        default=None, description="leave it out if it is that of `serial`, which was answered"
+    )
+
+
+class ChangedService(FollowedService):
+    """A service. With `since`, `instances` has only the added and the changed ones."""
+
+    since: str = Field(default="", description="the tag of the list to which the changes apply")
+    removed: list[str] = Field(default=[], description="the ids of the instances that have left")
+
+
+class PolledChanges(Body):
+    """What the program lacks."""
+
+    node: int
+    resend: bool = Field(description="this node lacks the state of `serial`: send it again")
+    move: bool = Field(description="this node has more than its share of programs: poll another")
+    services: list[ChangedService]
+    items: list[PolledItem] = Field(description="use all of them together")
+    items_problem: Problem | None = Field(description="the error that `pollItems` would return")
+    lease_age_ms: int | None = Field(description="the time since this node last renewed the lease")
+    lease_lost: bool = Field(description="the lease is unknown or has expired: register again")

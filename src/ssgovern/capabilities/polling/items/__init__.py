@@ -1,0 +1,1 @@
+"""Configuration items: the node's shared copies, and what each program has of them."""

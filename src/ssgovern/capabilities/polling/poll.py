@@ -1,0 +1,194 @@
+"""One open poll: its caller's rights, its deadline, and the changes that it can send.
+
+Invariants: only a program's latest poll sends anything; a change of rights applies before anything
+more is sent.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from ssgovern import limits
+from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.capabilities.polling.items.bodies import ItemsState
+from ssgovern.capabilities.polling.items.follower import ItemsFollower, Secret
+from ssgovern.capabilities.polling.programs import Program, session_id_of
+from ssgovern.capabilities.polling.service import PollingService
+from ssgovern.capabilities.polling.services.bodies import FollowQuery, ServicesState
+from ssgovern.capabilities.polling.services.follower import ServicesFollower
+from ssgovern.capabilities.polling.subscriber import PollingSubscriber
+from ssgovern.errors import (
+    InvalidArgumentError,
+    PermissionDeniedError,
+    SsGovernError,
+    UnavailableError,
+)
+from ssgovern.model import ServiceKey, check_name, valid_key
+from ssgovern.model.hosts import Address
+from ssgovern.sdk.rules.language.items import check_service
+from ssgovern.server.api.http.context import ApiContext
+from ssgovern.server.api.http.endpoints.watching import seconds_of
+from ssgovern.server.api.http.request import WHO, ApiRequest
+from ssgovern.transport.signal import Signal
+
+
+class Poll:
+    """A request of `pollAll`, `pollServices` or `pollItems`. Close it once it has been opened."""
+
+    __slots__ = (
+        "_context",
+        "_deadline_s",
+        "_open",
+        "_program_id",
+        "_request",
+        "_signal",
+        "programs",
+        "session_id",
+    )
+
+    def __init__(self, context: ApiContext, request: ApiRequest, program_id: str) -> None:
+        """Raises UnavailableError while the node starts or stops."""
+        query, path = request.query, request.path
+        assert isinstance(query, FollowQuery), "parsed as the operation declares"
+        service: PollingService = context.backend.services["polling"]
+        self.programs = service.programs(context.backend)
+        self.session_id = session_id_of(
+            request.caller, path["namespace"], path["group"], program_id
+        )
+        wait_s = seconds_of(query.wait or "0")
+        request.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
+        self._deadline_s = asyncio.get_running_loop().time() + wait_s
+        self._context = context
+        self._request = request
+        self._program_id = program_id
+        self._signal = Signal()
+        self._open: tuple[PollingSubscriber, ...] = ()
+
+    # --- the program -----------------------------------------------------------------------
+
+    def check_fitness(self) -> None:
+        """Raise UnavailableError if the program should poll another node."""
+        backend = self._context.backend
+        if not backend.fitness.sends_away and (why := backend.not_ready()):
+            raise UnavailableError(f"this node is not ready: {why}")
+        if self.programs.dismissals.is_due(self.session_id):
+            raise backend.fitness.error()
+
+    async def admit(self) -> Program:
+        """Return the program, as `Programs.admit` does."""
+        if self.programs.find(self.session_id) is None:
+            check_name("namespace", self._request.path["namespace"])
+            check_name("group", self._request.path["group"])
+        return await self.programs.admit(self.session_id, self._request.caller)
+
+    def key_of(self, service: str) -> ServiceKey:
+        """Return the key of a name in the poll's group."""
+        return ServiceKey(self._request.path["namespace"], self._request.path["group"], service)
+
+    def follow_services(self, program: Program, state: ServicesState) -> ServicesFollower:
+        """Give a program the services that the poll names. Raises OverloadedError."""
+        services = program.services or self.programs.services_of(
+            program, self.key_of(""), self._address()
+        )
+        try:
+            services.update(state, self._program_id, self._problem_of)
+        except SsGovernError:
+            self.programs.end(program, services)
+            raise
+        return services
+
+    def follow_items(self, program: Program, state: ItemsState) -> ItemsFollower:
+        """Give a program the items that the poll names. Raises if it may not follow one."""
+        items = program.items or self.programs.items_of(program, self.key_of(""), self._address())
+        try:
+            items.update(state, self._program_id, self._reader())
+        except SsGovernError:
+            self.programs.end(program, items)
+            raise
+        return items
+
+    # --- waiting ---------------------------------------------------------------------------
+
+    def open(self, *subscribers: PollingSubscriber | None) -> None:
+        """Become the latest poll of some subscriptions, which ends the one before."""
+        self._open = tuple(filter(None, subscribers))
+        for each in self._open:
+            each.wake_poll()
+            each.poll = self._signal
+            each.on_poll()
+
+    def close(self) -> None:
+        """Note that the program has no open poll, unless a later one has come."""
+        for each in self._open:
+            if each.poll is self._signal:
+                each.poll, each.polled_s = None, asyncio.get_running_loop().time()
+
+    @property
+    def is_latest(self) -> bool:
+        """Whether no later poll has come, and the node still serves the program."""
+        return all(each.poll is self._signal for each in self._open)
+
+    async def wait(self) -> bool:
+        """Wait for news. Return False if the poll must end without looking for more."""
+        left_s = self._deadline_s - asyncio.get_running_loop().time()
+        is_woken = left_s > 0 and await self._signal.wait(left_s)
+        self._signal.clear()
+        return is_woken and self.is_latest
+
+    # --- changes ---------------------------------------------------------------------------
+
+    def changed_services(self, services: ServicesFollower, *, as_deltas: bool) -> list[bytes]:
+        """Return the services that the program lacks, each as JSON."""
+        if services.rights_seen != self.programs.rights_revision:
+            services.check_rights(self._problem_of)
+            services.rights_seen = self.programs.rights_revision
+        if not services.is_due:
+            return []
+        changed = services.changes(as_deltas=as_deltas)
+        self._note_progress(services, is_behind=services.is_due)
+        return changed
+
+    def changed_items(self, program: Program, items: ItemsFollower) -> list[bytes | Secret]:
+        """Return the items that the program lacks. Raises if it may no longer follow one."""
+        if items.rights_seen != self.programs.rights_revision:
+            try:
+                items.check_rights(self._reader())
+            except PermissionDeniedError:
+                self.programs.end(program, items)
+                raise
+            items.rights_seen = self.programs.rights_revision
+        if not items.is_due:
+            return []
+        changed = items.changes(self._reader())
+        self._note_progress(items, is_behind=items.is_due or items.is_applying)
+        return changed
+
+    async def with_secrets(self, changed: list[bytes | Secret]) -> list[bytes]:
+        """Return items as JSON, reading the secret ones with the caller's rights."""
+        return [e if isinstance(e, bytes) else await e.read(self._reader()) for e in changed]
+
+    def _note_progress(self, subscriber: PollingSubscriber, *, is_behind: bool) -> None:
+        applied, since_s = self.programs.applied, subscriber.lagging_since_s
+        applied.on_relayed_progress(subscriber)
+        if since_s is not None and not is_behind:
+            subscriber.lagging_since_s = None
+            applied.on_delay(asyncio.get_running_loop().time() - since_s)
+
+    def _reader(self) -> ItemsFor:
+        return ItemsFor.request(self._context, self._request.scope)
+
+    def _address(self) -> str:
+        client = self._request.scope.get("client")
+        return "?" if client is None else str(Address(*client))
+
+    def _problem_of(self, key: ServiceKey, is_own: bool) -> str:
+        """Return why one service cannot be followed, which must not stop the others."""
+        access, principal = self._context.access, self._request.scope.get(WHO)
+        try:
+            valid_key(*key)
+            check_service(key.service)
+            if access is not None and not (is_own and access.allows(principal, "register", key)):
+                access.check(principal, "read", *key)
+        except (InvalidArgumentError, PermissionDeniedError) as error:
+            return error.message
+        return ""

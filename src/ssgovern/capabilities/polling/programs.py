@@ -1,0 +1,194 @@
+"""The programs that poll one node. They are soft state: a program's next poll rebuilds its record.
+
+Invariant: waits count a program until it leaves, stays away for `ABSENT_S`, or has been counted at
+another node for longer than one round of a wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Coroutine, Sequence
+from hashlib import blake2b
+from typing import Any
+
+from ssgovern import limits
+from ssgovern.capabilities.polling.copies import SharedCopies
+from ssgovern.capabilities.polling.items.follower import ItemsFollower
+from ssgovern.capabilities.polling.joint_shares import JointShares
+from ssgovern.capabilities.polling.leases import PolledLease, Renewals
+from ssgovern.capabilities.polling.moves import Moves
+from ssgovern.capabilities.polling.room import Room
+from ssgovern.capabilities.polling.services.follower import ServicesFollower
+from ssgovern.capabilities.polling.subscriber import PollingSubscriber, Wakeups
+from ssgovern.errors import SsGovernError
+from ssgovern.model import NodeId, ServiceKey, SessionId
+from ssgovern.sdk.client.operating.delivery import CONFIRM_S
+from ssgovern.server.api.http.backend import Backend
+from ssgovern.server.node.lifecycle import RunContext
+from ssgovern.server.service.access import Principal
+from ssgovern.server.service.fitness import Dismissals
+from ssgovern.server.service.receiver import SubscriberIdentity
+
+ABSENT_S = limits.HTTP_FOLLOWED_MS / 1000.0
+"""A program that has no poll open for this long counts as gone."""
+_MOVED_S = CONFIRM_S + 0.2
+_SWEEP_S = 1.0
+_SWEEPS_FOR_COPIES = 5
+
+
+def session_id_of(caller: str, namespace: str, group: str, program_id: str) -> SessionId:
+    """Return a program's id on every node. No other caller can confirm anything in its name."""
+    named = "\0".join((caller, namespace, group, program_id)).encode(errors="replace")
+    return SessionId(blake2b(named, digest_size=16).digest())
+
+
+class Program:
+    """One polling process. With `pollAll`, it always has `services`, which may be empty."""
+
+    __slots__ = (
+        "caller",
+        "has_joint_items",
+        "id",
+        "items",
+        "items_problem",
+        "lease",
+        "serial",
+        "services",
+    )
+
+    def __init__(self, session_id: SessionId, caller: str) -> None:
+        self.id = session_id
+        self.caller = caller
+        self.services: ServicesFollower | None = None
+        self.items: ItemsFollower | None = None
+        self.lease: PolledLease | None = None
+        self.serial = 0
+        """That of the state that `pollAll` has set; 0 if there is none."""
+        self.has_joint_items = False
+        """Whether `items` belongs to `pollAll`, and not to a `pollItems` of its own."""
+        self.items_problem: SsGovernError | None = None
+
+    def __repr__(self) -> str:
+        return f"<Program serial={self.serial} {self.services!r} {self.items!r}>"
+
+
+class Programs:
+    """The polling programs of one node, and everything that they share."""
+
+    def __init__(
+        self,
+        context: RunContext[Any, None],
+        backend: Backend,
+        room: Room,
+        start: Callable[[Coroutine[None, None, None]], asyncio.Task[None]],
+    ) -> None:
+        self.node = NodeId(context.config.node.id)
+        self.cluster, self.applied = context.cluster, context.applied
+        most = context.config.limits.followed_max
+        self.copies = SharedCopies(
+            self.node, backend.registry, self.applied, self.cluster, start, most
+        )
+        self.renewals = Renewals(backend, context.access, start)
+        self.moves = Moves(context.loads, self.cluster, start)
+        self.joint_shares = JointShares()
+        self.dismissals = Dismissals(backend.fitness)
+        self.rights_revision = 0
+        """Grows with every change of anybody's rights."""
+        self._room = room
+        self._hold = context.loads.hold
+        self._wakeups = Wakeups()
+        self._programs: dict[SessionId, Program] = {}
+        self.applied.relay = self.copies
+        context.access.listeners.append(self._on_rights)
+        start(self._sweep())
+        start(self.moves.rebalance())
+        if not context.config.protocols:
+            start(context.admission.run())
+
+    def find(self, session_id: SessionId) -> Program | None:
+        """Return a program that the node serves."""
+        return self._programs.get(session_id)
+
+    async def admit(self, session_id: SessionId, caller: str) -> Program:
+        """Return a program, which may have to wait for its turn. Raises OverloadedError.
+
+        The caller must give a new program its subscriptions before it awaits anything.
+        """
+        if session_id not in self._programs:
+            await self._room.admit(caller)
+        await self.copies.make_room()
+        if session_id not in self._programs:
+            self._room.acquire(caller)
+            self._programs[session_id] = Program(session_id, caller)
+        return self._programs[session_id]
+
+    def services_of(self, program: Program, group: ServiceKey, address: str) -> ServicesFollower:
+        """Return a program's services, which are none at first."""
+        if program.services is None:
+            who = SubscriberIdentity(program.id, "", address)
+            program.services = ServicesFollower(who, self._wakeups, self.copies, group)
+            self.copies.everyone[program.services] = None
+        return program.services
+
+    def items_of(self, program: Program, group: ServiceKey, address: str) -> ItemsFollower:
+        """Return a program's items, which are none at first."""
+        if program.items is None:
+            who = SubscriberIdentity(program.id, "", address)
+            program.items = ItemsFollower(who, self._wakeups, self.copies, group)
+            self.copies.everyone[program.items] = None
+        return program.items
+
+    # --- leaving ---------------------------------------------------------------------------
+
+    def end(self, program: Program, *subscribers: PollingSubscriber | None) -> None:
+        """End some of a program's subscriptions. With the last, the node forgets the program."""
+        for each in filter(None, subscribers):
+            each.close()
+            each.wake_poll()
+            each.poll = None
+            del self.copies.everyone[each]
+            self.applied.on_relayed_progress(each)
+            if each is program.services:
+                program.services, program.lease, program.serial = None, None, 0
+                self.moves.forget(each)
+            else:
+                program.serial = 0 if program.has_joint_items else program.serial
+                program.items, program.has_joint_items = None, False
+        if not (program.services or program.items) and self._programs.get(program.id) is program:
+            del self._programs[program.id]
+            self._room.release(program.caller)
+
+    def on_moved(self, moved: Sequence[tuple[SessionId, int]]) -> None:
+        """Forget programs that now poll another node, unless they return with a higher serial."""
+        self._wakeups.loop.call_later(_MOVED_S, self._forget_moved, moved)
+
+    def close(self) -> None:
+        """End all polls and subscriptions."""
+        for program in list(self._programs.values()):
+            self.end(program, program.services, program.items)
+        self.copies.close()
+
+    def _forget_moved(self, moved: Sequence[tuple[SessionId, int]]) -> None:
+        for session_id, serial in moved:
+            program = self._programs.get(session_id)
+            if program is not None and 0 < program.serial < serial:
+                items = program.items if program.has_joint_items else None
+                self.end(program, program.services, items)
+
+    def _on_rights(self, _changed: Sequence[Principal]) -> None:
+        self.rights_revision += 1
+
+    async def _sweep(self) -> None:
+        while True:
+            for _ in range(_SWEEPS_FOR_COPIES):
+                await asyncio.sleep(_SWEEP_S)
+                self._end_absent(now_s := self._wakeups.loop.time())
+                self.joint_shares.sweep(now_s)
+            self.copies.sweep()
+
+    def _end_absent(self, now_s: float) -> None:
+        before_s = now_s - ABSENT_S
+        for each in [e for e in self.copies.everyone if e.poll is None and e.polled_s < before_s]:
+            # The poll of a running program may be waiting for an overloaded node.
+            if not self._hold.postpones((before_s - each.polled_s) * 1000.0, ABSENT_S * 1000.0):
+                self.end(self._programs[each.who.session_id], each)

@@ -1,0 +1,112 @@
+"""How many polling programs a node accepts, and how fast (ADR 93).
+
+Invariants: a program that the node serves is never refused for lack of room, and one token cannot
+take all of it. Polls leave connections free for renewals, registrations and the console.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+from typing import NamedTuple
+
+from ssgovern import limits
+from ssgovern.errors import OverloadedError
+from ssgovern.server.node.config.keys import ServerConfig
+from ssgovern.transport.admission import Admission
+from ssgovern.transport.descriptors import Descriptors
+from ssgovern.transport.shares import Shares
+from ssgovern.wire.pb.health_pb2 import PollingFacts
+
+_logger = logging.getLogger("ssgovern.polling")
+
+_SHARE_OF_CONNECTIONS = 0.8
+_REMEDIES = {
+    "setting": "raise limits.polling_programs_max",
+    "connections": "raise limits.connections_max",
+    "descriptors": "raise its limit of open files (LimitNOFILE=, or `ulimit -Hn`)",
+}
+
+
+class _Arrival(NamedTuple):
+    """A program's first poll in the admission queue."""
+
+    is_admitted: asyncio.Future[bool]
+
+    def admit(self) -> None:
+        if not self.is_admitted.done():
+            self.is_admitted.set_result(True)
+
+    def turn_away(self) -> None:
+        if not self.is_admitted.done():
+            self.is_admitted.set_result(False)
+
+
+class Room:
+    """Counts the programs of one node by caller."""
+
+    def __init__(
+        self, config: ServerConfig, descriptors: Descriptors, admission: Admission
+    ) -> None:
+        connections = config.limits.connections_max
+        bounds = {
+            "setting": config.limits.polling_programs_max,
+            "connections": int(connections * _SHARE_OF_CONNECTIONS),
+            "descriptors": int(descriptors.connections_max(connections) * _SHARE_OF_CONNECTIONS),
+        }
+        self._bound = min(bounds, key=bounds.__getitem__)
+        self._shares: Shares[str] = Shares(max(1, bounds[self._bound]))
+        self._admission = admission
+        self._loop = asyncio.get_running_loop()
+        self.refused = 0
+        self._refused_lately = 0
+        self._refused_s = self._logged_s = -math.inf
+
+    def __len__(self) -> int:
+        return len(self._shares)
+
+    async def admit(self, caller: str) -> None:
+        """Wait until the node has time for a new program. Raises OverloadedError."""
+        self._check(caller)
+        if not self._admission.admits_now():
+            arrival = _Arrival(self._loop.create_future())
+            self._admission.enqueue("the HTTP port", arrival)
+            if not await arrival.is_admitted:
+                raise OverloadedError("this node is busy with other new programs: try again")
+
+    def acquire(self, caller: str) -> None:
+        """Count a new program. Raises OverloadedError."""
+        self._check(caller)
+        self._shares.acquire(caller)
+
+    def release(self, caller: str) -> None:
+        """Stop counting a program."""
+        self._shares.release(caller)
+
+    def facts(self) -> PollingFacts:
+        """Return the numbers for `doctor`."""
+        is_recent = (self._loop.time() - self._refused_s) * 1000.0 < limits.OVERLOAD_REPORTED_MS
+        return PollingFacts(
+            programs=len(self._shares),
+            programs_max=self._shares.room,
+            bound=self._bound,
+            refused=self._refused_lately if is_recent else 0,
+        )
+
+    def _check(self, caller: str) -> None:
+        shares = self._shares
+        if shares.may_acquire(caller):
+            return
+        # This is no overload, so it must not postpone the expiry of dead instances.
+        self.refused, self._refused_lately = self.refused + 1, self.facts().refused + 1
+        self._refused_s = self._loop.time()
+        reason = (
+            f"this node is full: {len(shares)} programs poll it, {shares.of(caller)} of them with"
+            f" the same credentials, and it has room for {shares.room}. Add nodes, or"
+            f" {_REMEDIES[self._bound]}"
+        )
+        if (self._refused_s - self._logged_s) * 1000.0 >= limits.REJECTIONS_LOG_MS:
+            self._logged_s = self._refused_s
+            _logger.error("refusing new Spring starters, because %s", reason)
+        raise OverloadedError(reason, limit=shares.room)

@@ -1,0 +1,250 @@
+"""What one program follows of the node's shared services, and what it has confirmed of them."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Callable, Collection
+
+from ssgovern import limits
+from ssgovern.capabilities.polling.copies import SharedCopies
+from ssgovern.capabilities.polling.services.bodies import FollowedAsk, ServicesState
+from ssgovern.capabilities.polling.services.rendering import ServiceRendering, Variant
+from ssgovern.capabilities.polling.services.shared_service import (
+    NO_TRIALS,
+    ServiceRevision,
+    SharedService,
+    service_of,
+)
+from ssgovern.capabilities.polling.subscriber import PollingSubscriber, Wakeups
+from ssgovern.model import ServiceKey
+from ssgovern.model.topics import Usage
+from ssgovern.sdk.configuration.audience import AudienceIdentity
+from ssgovern.sdk.rules.enforcers.reports import reported_by_poller
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, NO_RULES
+from ssgovern.server.service.receiver import SubscriberIdentity
+from ssgovern.server.service.relayed import UNCONFIRMED, Confirmation
+
+_logger = logging.getLogger("ssgovern.polling")
+
+ProblemOf = Callable[[ServiceKey, bool], str]
+"""Returns why the program cannot follow a service, as its own or as a callee; empty if it can."""
+
+
+class _Use:
+    """One service of one program."""
+
+    __slots__ = (
+        "applied",
+        "blamed",
+        "confirmed",
+        "confirmed_fault",
+        "confirmed_tag",
+        "copy",
+        "fault",
+        "has_had_list",
+        "is_switching",
+        "own",
+        "refusal",
+        "sent",
+        "subscriber",
+    )
+
+    def __init__(self, subscriber: ServicesFollower, *, own: bool) -> None:
+        self.subscriber = subscriber
+        self.own = own
+        self.copy: SharedService | None = None
+        self.refusal: ServiceRendering | None = None
+        """What the program gets if it may not follow the service. Then `copy` is None."""
+        self.applied = self.fault = ""
+        """What the program's last poll has named."""
+        self.sent: tuple[str, ServiceRevision] | None = None
+        """What the last answer had. The program may apply it at any moment until its next poll."""
+        self.confirmed: ServiceRevision | None = None
+        self.confirmed_tag = self.confirmed_fault = ""
+        self.blamed: dict[str, int] | None = None
+        """The documents that the fault concerns, each with its last accepted version."""
+        self.has_had_list = self.is_switching = False
+
+    def follow(self, copy: SharedService | None) -> None:
+        """Follow another copy, or none."""
+        if self.copy is not None:
+            del self.copy.users[self]
+        if copy is not None:
+            copy.users[self] = None
+        self.copy = copy
+
+    def confirm(self, tag: str, revision: ServiceRevision) -> None:
+        """Record that the program has applied a revision."""
+        if tag != self.confirmed_tag and self.fault != self.confirmed_fault:
+            self._blame(revision)
+        self.applied = self.confirmed_tag = tag
+        self.confirmed = revision
+
+    def _blame(self, revision: ServiceRevision) -> None:
+        """A new fault concerns the documents that have changed since the last confirmation."""
+        self.confirmed_fault = self.fault
+        if not self.fault:
+            self.blamed = None
+            return
+        _logger.warning("%r: %r", self.subscriber.who.client_name, self.fault)
+        before = {} if self.confirmed is None else self.confirmed.versions
+        self.blamed = self.blamed or {}
+        for name, version in revision.versions.items():
+            if (old := before.get(name)) is None or old.revision != version.revision:
+                self.blamed.setdefault(name, 0 if old is None else old.version)
+
+    def confirmation(self, topic: ServiceKey) -> Confirmation:
+        """Return what the program has confirmed of the service's list, or of one of its rules."""
+        if self.confirmed is None:
+            return UNCONFIRMED
+        found = self.confirmed.confirmations.get(topic, UNCONFIRMED)
+        if self.blamed is None or (accepted := self.blamed.get(topic.service)) is None:
+            return found
+        version = self.confirmed.versions.get(topic.service)
+        if version is None or version.version == accepted:
+            return found
+        return Confirmation(found.position, Usage(accepted, self.confirmed_fault, version.revision))
+
+
+class ServicesFollower(PollingSubscriber):
+    """The services of one program."""
+
+    __slots__ = ("_copies", "_group", "_identity", "_introduction", "_uses", "_variants")
+
+    def __init__(
+        self, who: SubscriberIdentity, wakeups: Wakeups, copies: SharedCopies, group: ServiceKey
+    ) -> None:
+        """`group` has the namespace and the group of the services."""
+        super().__init__(who, wakeups)
+        self._copies = copies
+        self._group = group
+        self._uses: dict[tuple[str, bool], _Use] = {}
+        self._introduction: object = None
+        self._identity: AudienceIdentity
+        self._variants: tuple[Variant, Variant]
+        """Those of a called service and of the own one."""
+
+    def update(self, state: ServicesState, program_id: str, problem_of: ProblemOf) -> None:
+        """Follow what a poll names, and note the applied tags. Raises OverloadedError."""
+        own = next((each.service for each in state.services if each.own), "")
+        introduction = state.name, state.host, state.labels, state.features, own
+        if introduction != self._introduction:
+            self._introduction, self.is_due = introduction, True
+            self._introduce(state, program_id, own)
+        before, self._uses = self._uses, {}
+        try:
+            for each in state.services:
+                name = each.service, each.own
+                use = before.pop(name, None) or self._uses.get(name) or self._add(each, problem_of)
+                self._uses[name] = use
+                if use.applied != each.applied:
+                    use.applied, self.is_due = each.applied, True
+                use.fault = each.fault
+        finally:
+            for use in before.values():
+                use.follow(None)
+                self.is_due = True
+
+    def check_rights(self, problem_of: ProblemOf) -> None:
+        """Start or stop following each service, after the program's rights have changed."""
+        for (service, _), use in self._uses.items():
+            self._authorize(use, service, problem_of)
+
+    def on_poll(self) -> None:
+        for use in self._uses.values() if self.is_due else ():
+            sent, use.sent = use.sent, None
+            if sent is not None and sent[0] == use.applied:
+                use.confirm(*sent)
+
+    def changes(self, *, as_deltas: bool) -> list[bytes]:
+        """Return the services that the program lacks, and confirm the others."""
+        found, self.is_due = [], False
+        for use in self._uses.values():
+            if use.refusal is not None:
+                found += [use.refusal.whole] if use.refusal.tag != use.applied else []
+            elif (newest := self._step(use)) is None:
+                self.is_due = True
+            elif (rendering := newest[0]).tag != use.applied:
+                use.sent = rendering.tag, newest[1]
+                found.append(rendering.since(use.applied) if as_deltas else rendering.whole)
+        self.is_due |= bool(found)
+        return found
+
+    # --- PollingSubscriber -----------------------------------------------------------------
+
+    def topics(self) -> Collection[ServiceKey]:
+        return [each.copy.key for each in self._uses.values() if each.copy and not each.own]
+
+    def confirmation(self, topic: ServiceKey) -> Confirmation | None:
+        uses = self._uses_of(topic)
+        for use in uses:
+            self._step(use)
+        found = (use.confirmation(topic) for use in uses)
+        return min(found, key=lambda each: (each.position, not each.usage.rejection), default=None)
+
+    def close(self) -> None:
+        for use in self._uses.values():
+            use.follow(None)
+        self._uses = {}
+
+    # --- one service -----------------------------------------------------------------------
+
+    def _introduce(self, state: ServicesState, program_id: str, own: str) -> None:
+        labels, features = state.labels, state.features
+        zone = labels.get("zone", "")
+        self._identity = AudienceIdentity(state.host or program_id, (state.name,), zone, labels)
+        self._variants = Variant.of(features, own=False), Variant.of(features, own=True)
+        reported = " ".join(reported_by_poller(features, serves=own))
+        self.introduce(state.name, state.host, reported[: limits.RULE_FEATURES_CHARS_MAX])
+
+    def _add(self, asked: FollowedAsk, problem_of: ProblemOf) -> _Use:
+        use = _Use(self, own=asked.own)
+        self._authorize(use, asked.service, problem_of)
+        return use
+
+    def _authorize(self, use: _Use, service: str, problem_of: ProblemOf) -> None:
+        key, self.is_due = ServiceKey(self._group.namespace, self._group.group, service), True
+        if problem := problem_of(key, use.own):
+            use.follow(None)
+            use.refusal = ServiceRendering(service, Variant.of((), own=use.own), problem)
+            use.refusal.update(NO_RULES, ())
+        elif use.copy is None:
+            self._copies.check_service(key)
+            use.follow(self._copies.service(key, NO_TRIALS))
+            use.refusal = None
+
+    def _uses_of(self, topic: ServiceKey) -> list[_Use]:
+        service = service_of(topic)
+        if service is None or service.namespace != self._group.namespace:
+            return []
+        if service.service == EVERY_SERVICE and service != topic:
+            return [each for each in self._uses.values() if each.copy is not None]
+        forms = (False,) if service == topic else (False, True)
+        found = (self._uses.get((service.service, own)) for own in forms)
+        return [each for each in found if each and each.copy and each.copy.key == service]
+
+    def _step(self, use: _Use) -> tuple[ServiceRendering, ServiceRevision] | None:
+        """Return what the program should have of a service, and confirm it if it has that."""
+        copy = use.copy
+        assert copy is not None, "a refused service has no state"
+        trials = copy.trials_of(self._identity) if copy.is_loaded else copy.trials
+        if trials != copy.trials or copy.is_closed:
+            copy = self._copies.service(copy.key, trials)
+            use.follow(copy)
+            use.is_switching = True
+        revision = copy.revision(is_checked=use.is_switching)
+        # A copy that still holds a change back would return the program to an older version.
+        if revision is None or (use.is_switching and not revision.is_settled):
+            return None
+        use.is_switching = False
+        if not (use.has_had_list or use.own) and use.applied and self._is_restoring(copy, revision):
+            return None
+        use.has_had_list = True
+        rendering = copy.rendering(self._variants[use.own], revision)
+        if use.sent is None and rendering.tag == use.applied:
+            use.confirm(rendering.tag, revision)
+        return rendering, revision
+
+    def _is_restoring(self, copy: SharedService, revision: ServiceRevision) -> bool:
+        """Whether the list that a program brings along is better than the restored cluster's."""
+        return copy.awaits_owners() if revision.listed else self._copies.has_unclaimed()

@@ -1,0 +1,68 @@
+"""What the node's shared copies of services and of items have in common."""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Coroutine, Iterator
+from typing import Any, NamedTuple
+
+from ssgovern.capabilities.polling.subscriber import PollingSubscriber
+from ssgovern.model import LogPosition, ServiceKey
+from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.client.values import Change
+
+
+class CopyContext(NamedTuple):
+    """What a copy may use."""
+
+    relay: Registry
+    """The node's client through which it follows, in the copy's namespace."""
+    start: Callable[[Coroutine[None, None, None]], asyncio.Task[None]]
+    pause_s: Callable[[SharedCopy], float]
+    """Returns how long a copy that has just loaded must wait before programs may have it."""
+
+
+class SharedCopy(ABC):
+    """One subscription of the node, for all programs that follow its topic."""
+
+    def __init__(self, key: ServiceKey, context: CopyContext) -> None:
+        self.key = key
+        self.context = context
+        self.is_loaded = False
+        self.has_failed = False
+        """Whether the subscription was rejected. The node then replaces the copy."""
+        self.is_closed = False
+        self.used_s = asyncio.get_running_loop().time()
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.key} loaded={self.is_loaded}>"
+
+    @property
+    @abstractmethod
+    def is_followed(self) -> bool:
+        """Whether any program follows the copy."""
+
+    @abstractmethod
+    def subscribers_of(self, topic: ServiceKey) -> Iterator[PollingSubscriber]:
+        """Yield the programs that get a topic from this copy, some possibly twice."""
+
+    @abstractmethod
+    def covers(self, topic: ServiceKey) -> bool:
+        """Whether the copy includes a topic, which need not exist."""
+
+    @abstractmethod
+    def standing(self, topic: ServiceKey) -> tuple[LogPosition, bool]:
+        """Return the position at which programs get a topic now, and whether it exists there."""
+
+    @abstractmethod
+    def on_change(self, change: Change[Any]) -> None:
+        """Handle a push."""
+
+    def on_ended(self) -> None:
+        """Handle the end of a subscription. Programs keep what they have."""
+        self.has_failed = True
+
+    @abstractmethod
+    def close(self) -> None:
+        """End the subscription, and wake the programs so that they follow a new copy."""

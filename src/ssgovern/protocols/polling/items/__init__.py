@@ -1,1 +1,0 @@
-"""The long poll by which a program without the SDK follows configuration items."""
