@@ -32,6 +32,11 @@ _RENEW_ISSUER = Text(
     "add a new CA to tls.ca on every node and client, then issue the certificates again.",
     "先把新的 CA 加入每个节点和客户端的 tls.ca，再重新签发证书。",
 )
+_MORE_POLLING_ROOM = Text(
+    "add nodes, or raise {bound} and restart. A starter of 0.8.0 or older counts twice if it"
+    " imports items.",
+    "请增加节点，或调高 {bound} 后重启。0.8.0 及更早的 starter 如果导入了配置项，会计为两个。",
+)
 _SYNCHRONIZE = Text(
     "synchronize the clocks (chrony, systemd-timesyncd): tokens, certificates and telemetry"
     " depend on them.",
@@ -399,6 +404,28 @@ WORDING = {
             "raise limits.connections_max, or add nodes.",
             "调高 limits.connections_max，或增加节点。",
         ),
+    ),
+    "polling-room.full": (
+        Text(
+            "{nodes} refuses new Spring starters for lack of room",
+            "节点 {ids} 已满，正在拒绝新的 Spring starter",
+        ),
+        _MORE_POLLING_ROOM,
+    ),
+    "polling-room.alone": (
+        Text(
+            "{programs} Spring starters fill {percent} % of the room on {nodes}",
+            "{programs} 个 Spring starter 已占用节点 {ids} 容量的 {percent}%",
+        ),
+        _MORE_POLLING_ROOM,
+    ),
+    "polling-room": (
+        Text(
+            "if one machine fails, {programs} Spring starters would fill {percent} % of the room"
+            " on the others",
+            "如果一台机器故障，{programs} 个 Spring starter 将占用其余机器容量的 {percent}%",
+        ),
+        _MORE_POLLING_ROOM,
     ),
     "file-rejected": (
         Text(

@@ -1,0 +1,48 @@
+"""Checks that the nodes have room for their polling programs, also after one machine has failed."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping
+
+from ssgovern.server.health.findings import Finding, by_node, found
+from ssgovern.wire.pb.health_pb2 import NodeFacts
+
+_FULL_SHARE = 0.8
+"""Below the eight ninths that one token can use."""
+_BOUNDS = {
+    "setting": "limits.polling_programs_max",
+    "connections": "limits.connections_max",
+    "descriptors": "LimitNOFILE= (`ulimit -Hn`)",
+}
+
+
+def check_polling_room(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
+    """Report the nodes that refuse programs, or else a cluster that soon may."""
+    polled = {node: each.polling for node, each in facts.items() if each.polling.programs_max}
+    if not polled:
+        return
+    detail = by_node({n: f"{each.programs} of {each.programs_max}" for n, each in polled.items()})
+    if refusing := [node for node, each in polled.items() if each.refused]:
+        bound = _bound(polled[refusing[0]].bound)
+        yield found("polling-room.full", "degraded", refusing, detail, bound=bound)
+        return
+    machines: Counter[str | int] = Counter()
+    for node, each in polled.items():
+        machines[facts[node].settings.get("node.machine") or node] += each.programs_max
+    is_alone = len(machines) == 1
+    room = machines.total() - (0 if is_alone else max(machines.values()))
+    if (programs := sum(each.programs for each in polled.values())) > room * _FULL_SHARE:
+        yield found(
+            "polling-room.alone" if is_alone else "polling-room",
+            "degraded",
+            polled if is_alone else (),
+            detail,
+            programs=programs,
+            percent=100 * programs // room,
+            bound=_bound(min(polled.values(), key=lambda each: each.programs_max).bound),
+        )
+
+
+def _bound(name: str) -> str:
+    return _BOUNDS.get(name, _BOUNDS["setting"])
