@@ -160,7 +160,7 @@ class Poll:
         if not items.is_due:
             return []
         changed = items.changes(self._reader())
-        self._note_progress(items, is_behind=items.is_due or items.is_applying)
+        self._note_progress(items, is_behind=items.is_behind)
         return changed
 
     async def with_secrets(self, changed: list[bytes | Secret]) -> list[bytes]:

@@ -75,9 +75,9 @@ class ItemsFollower(PollingSubscriber):
         """Whether the program is still applying its versions, its rejection, and its warning."""
 
     @property
-    def is_applying(self) -> bool:
-        """Whether the program is still busy with the versions that it has received."""
-        return self._report[0]
+    def is_behind(self) -> bool:
+        """Whether the program lacks a version, or is still busy with one that it has received."""
+        return self.is_due or self._report[0]
 
     def update(self, state: ItemsState, program_id: str, items: ItemsFor) -> None:
         """Follow what a poll names, and note what the program uses. Raises as `check_rights`."""
