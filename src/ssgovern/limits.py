@@ -308,7 +308,7 @@ APPLIED_DEPARTED_MS = 5_000
 During this time, a request that waits until all subscribers have applied a change also waits for
 the disconnected one.
 """
-AWAIT_APPLIED_MAX = 81
+AWAIT_APPLIED_MAX = 648
 """How many requests on one node may be waiting until subscribers have applied a change. These
 places are divided fairly among the clients.
 
@@ -393,9 +393,15 @@ HTTP_TARGETS_BYTES_MAX = 64 << 20
 """Size of one response to Prometheus's service discovery; enough for about 200,000 instances."""
 HTTP_PAGE_CACHE_BYTES = 16 << 20
 """Size of the response cache. A cached response is valid until its service changes."""
-HTTP_WATCHES_MAX = 576
-"""The most long polls and change streams, counted together. These places are divided fairly among
-the clients.
+HTTP_WATCHES_MAX = 5_760
+"""The most long polls and change streams of single services or items, counted together. These
+places are divided fairly among the clients.
+"""
+HTTP_PREFIX_WATCHES_MAX = 576
+"""The most long polls and change streams of all services or items with a prefix, counted together.
+These places are divided fairly among the clients.
+
+Each has a position in every shard, so a change costs far more for it than for another watch.
 """
 POLLING_PROGRAMS_DEFAULT = 12_000
 """The default of `limits.polling_programs_max`: how many Spring starters and other polling programs
@@ -408,12 +414,13 @@ For each stream, this node keeps one request waiting on every node. The other no
 requests as coming from a single client. So this limit must not exceed the part of
 `EVENTS_WAITING_MAX` that a single client may use.
 """
-HTTP_DRAINS_MAX = 72
+HTTP_DRAINS_MAX = 576
 """How many HTTP requests may be waiting until subscribers have applied a change. These places are
 divided fairly among the clients.
 
 The node forwards all these requests as a single client. So this limit must not exceed the part of
-`AWAIT_APPLIED_MAX` that a single client may use.
+`AWAIT_APPLIED_MAX` that a single client may use, and must leave room for other requests within
+`IN_FLIGHT_PER_CONNECTION_MAX`.
 """
 HTTP_WAIT_MS = 60_000
 """The longest time for which a long poll may wait."""

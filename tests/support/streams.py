@@ -87,6 +87,5 @@ async def serving(site: Site) -> AsyncIterator[Port]:
         port.hang_up()
         await server.stop()
         # All subscribers must have been removed.
-        await until(
-            lambda: site.rig.push.subscriptions.count == len(site.front.context.watches) == 0
-        )
+        pools = site.front.context.watches, site.front.context.prefix_watches
+        await until(lambda: site.rig.push.subscriptions.count == sum(map(len, pools)) == 0)

@@ -43,6 +43,25 @@ def test_a_token_leaves_room_for_streams_of_others() -> None:
     in_loop(run)
 
 
+def test_watches_of_a_prefix_have_a_bound_of_their_own() -> None:
+    """When the watches of a prefix are used up, the same token can still watch a service."""
+
+    async def run() -> None:
+        site = Guarded()
+        site.front.context.prefix_watches._shares.room = 2
+        async with serving(site) as port:
+            port.change("a")
+            token = f"authorization: {bearer('admin')['authorization']}"
+            changes = "/api/v1/namespaces/prod/changes"
+            for _ in range(2):
+                assert (await (await port.stream(token, target=changes)).next())[0] == "reset"
+            refusal = await (await port.ask(changes, token, "accept: text/event-stream")).read()
+            assert b"there is room for 2" in refusal
+            assert (await (await port.stream(token)).next())[0] == "snapshot"
+
+    in_loop(run)
+
+
 def test_a_token_leaves_room_for_waits_of_others(tmp_path: Path) -> None:
     """One token cannot use up all waits for subscribers, even over several connections."""
 

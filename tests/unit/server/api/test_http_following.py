@@ -158,7 +158,7 @@ def test_a_long_poll_returns_the_next_change() -> None:
 
         first = await wait("", "30s")
         waiting = asyncio.ensure_future(wait(first["position"], "30s"))
-        await until(lambda: len(port.site.front.context.watches) == 1)
+        await until(lambda: len(port.site.front.context.prefix_watches) == 1)
         port.change("x", key=ORDERS)
         port.change("b", key=PAY[1])
         found = await waiting

@@ -151,7 +151,7 @@ def test_a_rights_change_restarts_a_multi_service_poll() -> None:
         first = json.loads(await (await port.ask(CHANGES, shown("reader"))).read())
         again = f"{CHANGES}?wait=30s&after={first['position']}"
         waiting = asyncio.ensure_future(port.ask(again, shown("reader")))
-        await until(lambda: len(site.front.context.watches) == 1)
+        await until(lambda: len(site.front.context.prefix_watches) == 1)
         port.change("a", key=BILLING)
         change_rights(site, {"reader": "some"}, Grant("prod", "default/*", ("read",)))
         async with asyncio.timeout(AT_ONCE_S):

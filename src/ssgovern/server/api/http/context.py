@@ -43,6 +43,7 @@ class ApiContext:
         self.access = access
         self.pages = PageCache()
         self.watches = WaitingRequests()
+        self.prefix_watches = WaitingRequests(limits.HTTP_PREFIX_WATCHES_MAX)
         self.event_streams = WaitingRequests(limits.HTTP_EVENT_STREAMS_MAX)
         self.lingering = IdleSubscriptions()
         self.worker_queue = WorkerQueue(backend.runtime)
@@ -50,6 +51,7 @@ class ApiContext:
     def stop(self) -> None:
         """End all streams and long polls."""
         self.watches.stop()
+        self.prefix_watches.stop()
         self.event_streams.stop()
 
 

@@ -348,7 +348,7 @@ async def follow(
             reach = Reach(topic_of(capability, each) for each in reach.patterns)
     pattern = Pattern(*plain)
     if EVENTS_MEDIA_TYPE in request.headers.get("accept", ""):
-        context.watches.check_room(request.caller)
+        context.prefix_watches.check_room(request.caller)
         last = request.headers.get("last-event-id", "") or query.after
         return Stream(
             _events(
@@ -376,12 +376,12 @@ async def _next(
     loop = asyncio.get_running_loop()
     until_s = loop.time() + wait_s
     source = reader.source
-    with context.watches.one_more(reader.waker.wakeup, caller):
+    with context.prefix_watches.one_more(reader.waker.wakeup, caller):
         async with source.following():
             while True:
                 found = await reader.read()
                 left_s = until_s - loop.time()
-                is_over = left_s <= 0 or context.watches.stopping or not source.is_good
+                is_over = left_s <= 0 or context.prefix_watches.stopping or not source.is_good
                 if found.services or found.whole or is_over:
                     return found
                 await source.woken(min(left_s, CHECK_INTERVAL_S))
@@ -429,9 +429,9 @@ async def _events(
     is_complete = False
     quiet_s = 0.0
     try:
-        with context.watches.one_more(reader.waker.wakeup, request.caller):
+        with context.prefix_watches.one_more(reader.waker.wakeup, request.caller):
             async with source.following():
-                while source.is_good and not context.watches.stopping:
+                while source.is_good and not context.prefix_watches.stopping:
                     request.give_time(limits.HTTP_REQUEST_MS)
                     found = await reader.read()
                     for event in _batch(found, reader, renderer):
@@ -458,7 +458,7 @@ async def _events(
     except SsGovernError as error:
         # The HTTP status is already sent, so report the error as an event. The client reconnects.
         yield failure(error)
-    if context.watches.stopping:
+    if context.prefix_watches.stopping:
         yield failure(ShuttingDownError("this node is stopping: ask another"))
 
 
