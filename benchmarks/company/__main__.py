@@ -33,6 +33,7 @@ from benchmarks.company.peer_servers import (
 )
 from benchmarks.company.plan import Company
 from benchmarks.company.real_clients import RealClients
+from benchmarks.company.real_starters import JARS, RealStarters
 from benchmarks.company.servers import PROGRAM_ROLES, RELEASES, our_collector, our_nodes
 from benchmarks.harness.bench import OURS
 from benchmarks.harness.contender import Place, on_cores
@@ -43,6 +44,12 @@ _FILES_PER_CLIENT = 4
 """A Nacos client has two connections, and so has a starter while it starts. A port uses at most
 half of a node's descriptors."""
 _FILES_SPARED = 400
+_STARTERS = ("starter", "starter-0.8")
+_PORTS_OF_EVENTS = {
+    "change": ("nacos", *_STARTERS, "http-watch", "spring-config"),
+    "balance": ("nacos", *_STARTERS),
+    "join": _STARTERS,
+}
 
 
 def _arguments() -> argparse.Namespace:
@@ -68,7 +75,7 @@ def _arguments() -> argparse.Namespace:
     peer("--nacos-jar", type=Path, help="measure this nacos-server.jar of Nacos 2 instead")
     peer("--rnacos", action="store_true", help="measure r-nacos instead, which cargo builds once")
     peer("--release", choices=RELEASES, default="", help="measure this release of ours instead")
-    add("--real", type=Path, metavar=".compat", help="add the real Nacos clients installed there")
+    add("--real", type=Path, metavar=".compat", help="add the real clients installed there")
     add("--dir", type=Path, default=Path(".bench"), help="where the run leaves its data and logs")
     add("--json", type=Path, metavar="FILE", help="also write the figures here")
     asked = parser.parse_args()
@@ -79,13 +86,13 @@ def _arguments() -> argparse.Namespace:
     if asked.processes == 1 and "kill-each" in asked.events:
         parser.error("the event kill-each needs --processes 2 or more")
     is_peer = asked.nacos_jar or asked.rnacos
-    is_starter = asked.port.startswith("starter")
     if is_peer and (asked.port != "nacos" or asked.collector):
         parser.error("a peer runs with --port nacos, and without a collector")
-    if asked.port != "nacos" and not is_starter and {"change", "balance"} & {*asked.events}:
-        parser.error("the events change and balance need --port nacos, starter or starter-0.8")
-    if not is_starter and (asked.reports or "join" in asked.events):
-        parser.error("--reports and the event join need --port starter or starter-0.8")
+    for event in asked.events:
+        if asked.port not in (ports := _PORTS_OF_EVENTS.get(event, CLIENTS)):
+            parser.error(f"the event {event} needs one of these for --port: {', '.join(ports)}")
+    if asked.reports and asked.port not in _STARTERS:
+        parser.error("only starters send --reports")
     if asked.release and asked.port == "starter":
         parser.error("a release has no pollAll, so it needs --port starter-0.8")
     if is_peer and (asked.processes > 1 or asked.real):
@@ -109,7 +116,7 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
         servers = rnacos_server(place)
     else:
         flags = ["--telemetry-start=never"]
-        if asked.real:
+        if asked.real and asked.port not in _STARTERS:
             flags.append(f"--nacos-anonymous-roles={','.join(PROGRAM_ROLES)}")
         servers = our_nodes(place, asked.nodes, flags, asked.processes, asked.release)
     started: list[asyncio.Task[None]] = []
@@ -126,7 +133,11 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
         fleet.sends_reports = asked.reports
         await run.arrive(asked.port, asked.arrivals, asked.logins)
         # They join last, so that what they lose is due to the events.
-        real = RealClients(fleet, asked.real.resolve()) if asked.real else None
+        real: RealClients | RealStarters | None = None
+        if asked.real and asked.port in _STARTERS:
+            real = RealStarters(fleet, asked.real.resolve() / JARS[asked.port])
+        elif asked.real:
+            real = RealClients(fleet, asked.real.resolve())
         if real is not None:
             start(real.run())
             await real.until_current()

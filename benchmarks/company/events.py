@@ -14,7 +14,13 @@ from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from typing import NamedTuple
 
-from benchmarks.company import grpc_clients, http_clients, starter_clients, zookeeper_clients
+from benchmarks.company import (
+    grpc_clients,
+    http_clients,
+    starter_clients,
+    watching_clients,
+    zookeeper_clients,
+)
 from benchmarks.company.fleet import LOST_FROM_LIST, Fleet
 from benchmarks.company.large_service import CALLERS, LARGE_SIZE, LargeService
 from benchmarks.company.plan import (
@@ -38,6 +44,8 @@ CLIENTS: dict[str, ModelledClient] = {
     "zookeeper": zookeeper_clients.zookeeper,
     "starter": starter_clients.starter,
     "starter-0.8": starter_clients.starter_0_8,
+    "http-watch": watching_clients.http_watch,
+    "spring-config": watching_clients.spring_config,
 }
 _SERVED_S_MAX = 600.0
 _POLL_S = 0.1
@@ -184,13 +192,17 @@ class CompanyRun:
                 self._start(work())
             await self._until(lambda: count - len(fleet.tickets))
 
-    async def arrive(self, port: str, per_s: float, logins: int = 0) -> None:
-        """Log the programs in if they need it, and start them."""
-        before_s = self._installation.cpu_s()
+    async def get_credentials(self, port: str, logins: int = 0) -> None:
+        """Log the programs in, or create their tokens, if their protocol needs that."""
         if port.startswith("nacos") and self._installation.admin_token:
             await self.log_in(logins)
         elif port.startswith("starter"):
             await self._installation.add_team_tokens()
+
+    async def arrive(self, port: str, per_s: float, logins: int = 0) -> None:
+        """Give the programs their credentials, and start them."""
+        before_s = self._installation.cpu_s()
+        await self.get_credentials(port, logins)
         await self.start_programs(CLIENTS[port], per_s)
         used_s = self._installation.cpu_s() - before_s
         self.figures["logins and arrival: CPU time"] = Figure(used_s, "s")
@@ -256,15 +268,16 @@ class CompanyRun:
             rival.kill()
             rival.wait()
 
-    async def kill(self) -> None:
+    async def kill(self, *, returns: bool = True) -> None:
         """The node with the most clients is killed, and returns after the watch."""
         servers = self._installation.servers
         victim = servers[max(range(len(servers)), key=self._fleet.connections.__getitem__)]
         async with self._measured("one node is killed", self._watch_s):
             await victim.end(signal.SIGKILL)
             await self._until_served()
-        victim.start()
-        await self._installation.until_whole()
+        if returns:
+            victim.start()
+            await self._installation.until_whole()
 
     async def kill_each(self) -> None:
         """The first server's processes are killed in turn, and its supervisor restarts them."""
@@ -302,7 +315,8 @@ class CompanyRun:
         """One instance joins a service of 2,000 that 400 more starters call, or one of five."""
         services = LargeService(self._fleet, self._next_service)
         self._next_service = services.next_service
-        await services.register()
+        self._start(services.hold())
+        await services.is_registered.wait()
         await self._start_some(services.callers, _CALLERS_PER_S)
         async with self._measured("instances join") as notes:
             large_s, small_s = await services.measure_joins(self._until)

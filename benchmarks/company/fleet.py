@@ -45,7 +45,7 @@ class Fleet:
         self.lists_grown = 0
         """How often a starter's list has gained instances."""
         self.sizes: dict[str, int] = {}
-        """The number of instances of each service that has more than the usual five."""
+        """The number of instances of each service that does not have the usual five."""
         self.sends_reports = False
         self.reports_stored = 0
         self.shard_map = ClientMap()

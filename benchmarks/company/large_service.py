@@ -1,13 +1,12 @@
 """The event `join`: what one more instance costs the nodes in a large service, and in a small one.
 
-The same callers follow both kinds. Their instances are persistent, so that they need no clients.
+The same callers follow both kinds. One native client holds all their instances.
 """
 
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
 
-import ssgovern
 from benchmarks.company.fleet import Fleet
 from benchmarks.company.plan import INSTANCES_PER_SERVICE, CompanyProgram, CompanyService
 from benchmarks.harness.cpu import exact_cpu_s
@@ -37,16 +36,20 @@ class LargeService:
             for copy in range(INSTANCES_PER_SERVICE)
         ]
         self._fleet, self._large, self._small = fleet, called[0], called[1:]
+        self._registry = fleet.installation.connect()
+        self.is_registered = asyncio.Event()
         fleet.sizes[self._large.name] = LARGE_SIZE
 
-    async def register(self) -> None:
-        """Register the instances of the called services."""
+    async def hold(self) -> None:
+        """Register the instances of the called services, and hold them until cancelled."""
         wanted = [(self._large, number) for number in range(LARGE_SIZE)]
         wanted += [(each, n) for each in self._small for n in range(INSTANCES_PER_SERVICE)]
-        async with self._fleet.installation.connect() as registry:
+        async with self._registry:
             for first in range(0, len(wanted), _REGISTERING_MAX):
                 some = wanted[first : first + _REGISTERING_MAX]
-                await asyncio.gather(*(_register(registry, *each) for each in some))
+                await asyncio.gather(*(self._register(*each) for each in some))
+            self.is_registered.set()
+            await asyncio.Future()
 
     async def measure_joins(
         self, until: Callable[[Callable[[], int]], Awaitable[None]]
@@ -56,26 +59,24 @@ class LargeService:
 
         async def join(service: CompanyService, number: int) -> float:
             wanted, begun_s, cpu_s = fleet.lists_grown + CALLERS, time.monotonic(), self._cpu_s()
-            await _register(registry, service, number)
+            await self._register(service, number)
             await until(lambda: wanted - fleet.lists_grown)
             await asyncio.sleep(_CONFIRMING_S)
             return self._cpu_s() - cpu_s - rest_share * (time.monotonic() - begun_s)
 
-        async with fleet.installation.connect() as registry:
-            await asyncio.sleep(_REST_S)
-            cpu_s = self._cpu_s()
-            await asyncio.sleep(_REST_S)
-            rest_share = (self._cpu_s() - cpu_s) / _REST_S
-            for turn, small in enumerate(self._small):
-                small_s += await join(small, INSTANCES_PER_SERVICE)
-                large_s += await join(self._large, LARGE_SIZE + turn)
+        await asyncio.sleep(_REST_S)
+        cpu_s = self._cpu_s()
+        await asyncio.sleep(_REST_S)
+        rest_share = (self._cpu_s() - cpu_s) / _REST_S
+        for turn, small in enumerate(self._small):
+            small_s += await join(small, INSTANCES_PER_SERVICE)
+            large_s += await join(self._large, LARGE_SIZE + turn)
         return large_s / _ROUNDS, small_s / _ROUNDS
 
     def _cpu_s(self) -> float:
         servers = self._fleet.installation.servers
         return sum(exact_cpu_s(each.pid) for server in servers for each in server.processes())
 
-
-async def _register(registry: ssgovern.Registry, service: CompanyService, number: int) -> None:
-    host = f"127.2.{number // 250}.{1 + number % 250}"
-    await registry.register(service.name, host=host, port=8080, version="v1", ephemeral=False)
+    async def _register(self, service: CompanyService, number: int) -> None:
+        host = f"127.2.{number // 250}.{1 + number % 250}"
+        await self._registry.register(service.name, host=host, port=8080, version="v1")

@@ -236,7 +236,7 @@ async def our_nodes(
     place: Place, count: int, flags: Sequence[str] = (), processes: int = 1, release: str = ""
 ) -> AsyncIterator[Installation]:
     """Run one node with access control, or a cluster that also has TLS."""
-    names = ("listen", "http", "eureka", "consul", "zookeeper")
+    names = ("listen", "http", "eureka", "consul", "zookeeper", "spring-config")
     ports = [{"nacos": port_pair(), **{e: free_port() for e in names}} for _ in range(count)]
     if processes > 1:
         flags = [*flags, f"--processes={processes}"]
@@ -277,9 +277,9 @@ async def our_collector(
 ) -> AsyncIterator[None]:
     """Run a collector, which is not among the servers whose costs are measured.
 
-    It gets the time that the load leaves of its core, so it delays neither the nodes nor the load.
+    It shares the load's core at a low priority, so it never competes with the nodes.
     """
-    argv = ["nice", "-n19", "env", f"SS_GOVERN_TOKEN={installation.admin_token}"]
+    argv = ["nice", "-n10", "env", f"SS_GOVERN_TOKEN={installation.admin_token}"]
     if release:
         argv.append(f"PYTHONPATH={installed_release(release)}")
     argv += [*COMMAND, "telemetry", f"--server={installation.addresses('listen')}", "--dir=data"]

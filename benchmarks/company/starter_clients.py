@@ -2,7 +2,7 @@
 
 The starter of 0.8.0 keeps a poll for services and one for items open, and renews its lease every
 5 s. Later starters keep one `pollAll` open, which also renews the lease.
-`tests/compat/test_modelled_starters.py` compares both models with the real starters.
+`tests/compat/test_spring_models.py` compares both models with the real starters.
 """
 
 import asyncio
@@ -30,12 +30,13 @@ from benchmarks.company.starter_requests import ConnectionPool, NodeRequests
 
 _POLL_SERVICES = f"{FOLLOWING}?wait={WAIT_S:.0f}s"
 _POLL_ALL = f"{FOLLOWING}/all?wait={WAIT_S:.0f}s"
-_UNRENEWED_S_MAX = 2 * WAIT_S + 1.0
+_UNRENEWED_S_MAX = 2 * WAIT_S + 0.5
 """An answer confirms the renewal at the start of its poll, so two waits may pass without one."""
+_PAUSE_S_MAX, _REFUSED_PAUSE_S_MAX = 2.0, 10.0
 
 
-def _pause_s(failures: int) -> float:
-    return random.uniform(0.0, min(2.0, 0.2 * failures))
+def _pause_s(failures: int, pause_s_max: float = _PAUSE_S_MAX) -> float:
+    return random.uniform(0.0, min(pause_s_max, 0.2 * failures))
 
 
 class _Starter:
@@ -51,20 +52,15 @@ class _Starter:
     def _start(self, work: Coroutine[None, None, None]) -> None:
         self._tasks.create_task(work)
 
-    def _nodes(self, *parts: Part) -> NodeRequests:
-        doubt = partial(self._application.doubt, *parts) if parts else lambda: None
-        return NodeRequests(self._fleet, self._program, self._pool, doubt)
-
-    async def _until_ready(self) -> None:
-        """Wait for the application's own rules as long as the starter does."""
-        with suppress(TimeoutError):
-            async with asyncio.timeout(WAIT_S):
-                await self._application.has_own_rules.wait()
-        self._application.add_own_address()
-
 
 class _ReleasedStarter(_Starter):
     """The classes `Follower`, `ItemFollower` and `Registrar` of 0.8.0."""
+
+    def _nodes(self, *parts: Part) -> NodeRequests:
+        doubt = partial(self._application.doubt, *parts)
+        return NodeRequests(
+            self._fleet, self._program, self._pool, is_released=True, on_failure=doubt
+        )
 
     async def run(self) -> None:
         application, items_id = self._application, str(uuid.uuid4())
@@ -75,7 +71,10 @@ class _ReleasedStarter(_Starter):
             self._start(self._follow_services(nodes, self._polls))
             self._start(Reporter(self._fleet, self._program, nodes).run())
             self._start(self._follow_items(item_nodes, items_id))
-            await self._until_ready()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(WAIT_S):
+                    await application.has_own_rules.wait()
+            application.add_own_address()
             self._polls += 1
             self._start(self._follow_services(nodes, self._polls))
             await application.register(nodes)
@@ -119,10 +118,10 @@ class _CurrentStarter(_Starter):
 
     def __init__(self, fleet: Fleet, program: CompanyProgram, tasks: asyncio.TaskGroup) -> None:
         super().__init__(fleet, program, tasks)
-        self._requests = self._nodes()
+        self._requests = NodeRequests(fleet, program, self._pool)
         self._serial = 0
         self._last_node = 0
-        self._failures = 0
+        self._is_polled = False
         self._lease_doubted = asyncio.Event()
 
     async def run(self) -> None:
@@ -131,7 +130,10 @@ class _CurrentStarter(_Starter):
             await application.import_items(nodes, application.id)
             self._poll_again()
             self._start(Reporter(self._fleet, self._program, nodes).run())
-            await self._until_ready()
+            # Without a disk cache, it registers only once a node has answered its poll.
+            await application.has_own_rules.wait()
+            application.add_own_address()
+            self._poll_again()
             await application.register(nodes)
             self._poll_again()
             await application.check_drain(nodes)
@@ -145,7 +147,7 @@ class _CurrentStarter(_Starter):
         application = self._application
         while application.is_registered:
             self._lease_doubted.clear()
-            period_s = TTL_S / 3 if self._failures else _UNRENEWED_S_MAX
+            period_s = _UNRENEWED_S_MAX if self._is_polled else TTL_S / 3
             left_s = application.renewed_s + period_s - time.monotonic()
             if left_s > 0:
                 with suppress(TimeoutError):
@@ -170,29 +172,32 @@ class _CurrentStarter(_Starter):
         return {"id": application.id, "serial": self._serial, "state": state_at}
 
     async def _follow(self, loop: int) -> None:
-        application, nodes, with_state = self._application, self._requests, True
+        application, nodes, with_state, failures = self._application, self._requests, True, 0
         while loop == self._polls:
-            node, body = nodes.current, self._body(with_state=with_state)
-            answer = await nodes.send_to(node, "POST", _POLL_ALL, body, wait_s=WAIT_S)
-            if loop != self._polls:
-                return
-            application.polls_at(None if answer is None else node)
-            if answer is not None:
-                self._failures, with_state = 0, self._apply(answer)
-                continue
-            application.doubt("services", "items", "lease")
-            nodes.current, with_state = (node + 1) % nodes.count, True
-            self._failures += 1
-            self._lease_doubted.set()
-            if self._failures % nodes.count == 0:
-                await asyncio.sleep(_pause_s(self._failures // nodes.count))
+            for node in nodes.attempts():
+                body = self._body(with_state=with_state)
+                answer = await nodes.send_to(node, "POST", _POLL_ALL, body, wait_s=WAIT_S)
+                if loop != self._polls:
+                    return
+                application.polls_at(None if answer is None else node)
+                if answer is not None:
+                    failures, with_state = 0, self._apply(answer, node)
+                    break
+                application.doubt("services", "items", "lease")
+                with_state = True
+            else:
+                self._is_polled = False
+                self._lease_doubted.set()
+                failures += 1
+                pause_s_max = _REFUSED_PAUSE_S_MAX if nodes.was_refused else _PAUSE_S_MAX
+                await asyncio.sleep(_pause_s(failures, pause_s_max))
 
-    def _apply(self, answer: Any) -> bool:
+    def _apply(self, answer: Any, node: int) -> bool:
         """Apply an answer; return whether the next request needs the state."""
         application, nodes = self._application, self._requests
         if answer["resend"]:
             return True
-        self._last_node = answer["node"]
+        self._last_node, self._is_polled = answer["node"], True
         application.apply_services(answer["services"])
         if answer["items_problem"] is None:
             application.apply_items(answer["items"])
@@ -205,9 +210,8 @@ class _CurrentStarter(_Starter):
         elif answer["lease_age_ms"] is not None:
             application.on_renewed(time.monotonic() - answer["lease_age_ms"] / 1000)
         if answer["move"]:
-            self._pool.close()
-            others = [each for each in range(nodes.count) if each != nodes.current]
-            nodes.current = random.choice(others or [nodes.current])
+            self._pool.close_last(self._fleet.port("http", node))
+            nodes.leave({node})
         return any(answer[each] for each in ("services", "items", "lease_lost", "move"))
 
 

@@ -1,13 +1,14 @@
 """How a modelled starter sends a request: the starter's class `Nodes`, on the JDK's connections.
 
 The JDK keeps an idle connection for 5 s, and reuses the newest one. A request tries each node once,
-beginning with the one that answered last. A node has 3 s beyond the wait that the request asks for.
+beginning with the one that answered last. After a failure, the starter of 0.8.0 uses the next node,
+and later starters a random one. A node has 3 s beyond the wait that the request asks for.
 """
 
 import asyncio
 import json
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 from benchmarks.company.fleet import FAILURES, Fleet
@@ -18,6 +19,7 @@ from benchmarks.harness.load import LoadError
 
 PATIENCE_S = 3.0
 _KEPT_S = 5.0
+_UNAVAILABLE = 503
 _RETRIED = (408, 421)
 _encode = json.JSONEncoder(separators=(",", ":")).encode
 
@@ -67,6 +69,11 @@ class ConnectionPool:
         self._idle[port] = [each for each in self._idle[port] if each[0] is not connection]
         connection.transport.close()
 
+    def close_last(self, port: int) -> None:
+        """Close the connection that has just carried a response."""
+        if (connection := self._take(port)) is not None:
+            connection.transport.close()
+
     def close(self) -> None:
         """Close the idle connections."""
         for port in self._idle:
@@ -82,12 +89,16 @@ class NodeRequests:
         fleet: Fleet,
         program: CompanyProgram,
         pool: ConnectionPool,
+        *,
+        is_released: bool = False,
         on_failure: Callable[[], None] = lambda: None,
     ) -> None:
         """`on_failure` is called for each node that fails, also if the next one answers."""
-        self.count = len(fleet.installation.servers)
-        self.current = random.randrange(self.count)
+        self._count, self._is_released = len(fleet.installation.servers), is_released
+        self.current = random.randrange(self._count)
         """The index of the node that gets the next request."""
+        self.was_refused = False
+        """Whether a node has been full or overloaded in the last round of attempts."""
         self._fleet, self._pool, self._on_failure = fleet, pool, on_failure
         self._prefix = f"/api/v1/namespaces/{program.service.namespace}/"
         token = fleet.installation.team_tokens[program.service.team]
@@ -104,14 +115,28 @@ class NodeRequests:
 
         Raises RejectedError.
         """
-        first = self.current
-        for tried in range(self.count):
-            node = (first + tried) % self.count
+        for node in self.attempts():
             answer = await self.send_to(node, method, path, body, lease=lease, wait_s=wait_s)
             if answer is not None:
                 return answer
-            self.current = (node + 1) % self.count
         return None
+
+    def attempts(self) -> Iterator[int]:
+        """Yield each node once. Asking for the next one means that the last one has failed."""
+        node, failed, self.was_refused = self.current, set[int](), False
+        while len(failed) < self._count:
+            yield node
+            failed.add(node)
+            if self._is_released:
+                self.current = (node + 1) % self._count
+            elif self.current in failed:
+                self.leave(failed if len(failed) < self._count else {node})
+            node = self.current
+
+    def leave(self, nodes: set[int]) -> None:
+        """Choose another node than these at random, if there is one."""
+        if others := [each for each in range(self._count) if each not in nodes]:
+            self.current = random.choice(others)
 
     async def send_to(
         self, node: int, method: str, path: str, body: object, *, lease: str = "", wait_s: float
@@ -126,6 +151,9 @@ class NodeRequests:
         port, request = self._fleet.port("http", node), f"{head}\r\n".encode() + content
         try:
             status, answer = await self._pool.exchange(port, request, wait_s)
+            if status == _UNAVAILABLE and not self._is_released:
+                self.was_refused |= b"overloaded" in answer
+                self._pool.close_last(port)
             if status >= 500 or status in _RETRIED:
                 raise LoadError(f"status {status}: {answer[:200]!r}")
         except FAILURES as error:

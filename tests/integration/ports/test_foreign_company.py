@@ -19,7 +19,12 @@ ROOT = Path(__file__).parents[3]
             pytest.param(f"--port={port} --watch=1 restart", marks=pytest.mark.long)
             for port in ("nacos-http", "eureka", "consul", "zookeeper")
         ),
-        pytest.param("--port=starter-0.8 --watch=1 change restart", marks=pytest.mark.long),
+        "--port=starter --watch=1 change restart",
+        *(
+            pytest.param(f"--port={port} --watch=1 change restart", marks=pytest.mark.long)
+            for port in ("starter-0.8 --reports", "http-watch", "spring-config")
+        ),
+        pytest.param("--port=starter --nodes=3 --watch=8 kill rolling", marks=pytest.mark.long),
         pytest.param("--nodes=3 --watch=8 kill rolling", marks=pytest.mark.long),
     ],
 )
