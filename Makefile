@@ -109,7 +109,7 @@ bench: venv-dev ## Measure against etcd and ZooKeeper, print the table
 
 figures: venv-dev ## Measure the published figures and write their tables: NACOS_JAR=nacos-server.jar
 	@echo "==> figures: needs an idle machine for about two hours"
-	@$(BIN)/python -m benchmarks.figures --nacos-jar=$(NACOS_JAR) $(ARGS)
+	@$(BIN)/python -m benchmarks.figures $(if $(NACOS_JAR),--nacos-jar=$(NACOS_JAR)) $(ARGS)
 
 docs: venv-dev ## Check the links in the documents
 	@echo "==> docs: links"

@@ -4,6 +4,7 @@ A run needs an idle machine with two cores for about two hours. If a step fails,
 run the command again: it keeps the finished steps of the same commit.
 
     python -m benchmarks.figures --nacos-jar nacos/target/nacos-server.jar
+    python -m benchmarks.figures --steps starters
 """
 
 import argparse
@@ -116,7 +117,7 @@ def main() -> None:
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    choice = parser.add_mutually_exclusive_group(required=True)
+    choice = parser.add_mutually_exclusive_group()
     choice.add_argument(
         "--nacos-jar", type=Path, metavar="FILE", help="nacos-server.jar from a release of Nacos 2"
     )
@@ -132,9 +133,11 @@ def main() -> None:
     )
     asked = parser.parse_args()
     if not asked.stored:
-        if not asked.nacos_jar.is_file():
-            parser.error(f"--nacos-jar: {asked.nacos_jar} is no file")
-        run = _measure(asked.nacos_jar.resolve(), asked.steps or [*PLAN["steps"]])
+        steps, jar = asked.steps or [*PLAN["steps"]], asked.nacos_jar or Path()
+        needing = [name for name in steps if any("{jar}" in e for e in PLAN["steps"][name])]
+        if needing and not jar.is_file():
+            parser.error(f"--nacos-jar must name a file, for the steps {', '.join(needing)}")
+        run = _measure(jar.resolve(), steps)
         if asked.steps:
             run = with_newest(json.loads(RESULT.read_text("utf-8")), run)
         RESULT.write_text(json.dumps(run, indent=1, ensure_ascii=False) + "\n", "utf-8")

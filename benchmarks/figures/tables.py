@@ -64,6 +64,10 @@ _OTHER = {
     "zh": "步骤 {names} 来自 {date} 对提交 {commit} 的另一次运行。那次的机器为 {machine}。"
     "不要把它们的绝对数字与其他步骤相比。",
 }
+_UNMEASURED = {
+    "en": "The steps {names} have not been measured yet, so their rows are missing.",
+    "zh": "步骤 {names} 尚未测量，因此表中没有它们的行。",
+}
 _LEVEL_FACTOR_MAX = 1.1
 """One run cannot show who is ahead if the figures are closer than this."""
 _STANDINGS = {
@@ -97,7 +101,7 @@ def steps_of(run: StoredRun) -> dict[str, dict[str, Figures]]:
 
 
 def _cells(row: Row, run: StoredRun, language: Language) -> str:
-    (_, ours), *peers = figures_of(row, steps_of(run).get(row["step"], {})).items()
+    (_, ours), *peers = figures_of(row, steps_of(run)[row["step"]]).items()
     compared = []
     for name, theirs in peers:
         ratio = f" ({ours[0] / theirs[0]:.2f} ×)" if ours[0] and theirs[0] else ""
@@ -111,15 +115,21 @@ def page_table(groups: list[Group], run: StoredRun, language: Language) -> Itera
     what, compared, step = _COLUMNS[language]
     yield f"| {what} | {OURS} | {compared} | {step} |"
     yield "|---|---:|---|---|"
+    measured = steps_of(run)
     for group in groups:
-        yield f"| **{group[language]}** | | | |"
-        for row in group["row"]:
+        if rows := [row for row in group["row"] if row["step"] in measured]:
+            yield f"| **{group[language]}** | | | |"
+        for row in rows:
             yield f"| {row[language]} | {_cells(row, run, language)} | `{row['step']}` |"
     yield ""
     yield _ORIGIN[language].format(**run, peers=", ".join(run["versions"]))
     for other in run.get("others", ()):
         yield ""
         yield _OTHER[language].format(**other, names=", ".join(f"`{e}`" for e in other["steps"]))
+    planned = dict.fromkeys(row["step"] for group in groups for row in group["row"])
+    if names := ", ".join(f"`{each}`" for each in planned if each not in measured):
+        yield ""
+        yield _UNMEASURED[language].format(names=names)
 
 
 def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Iterator[str]:
@@ -128,7 +138,8 @@ def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Ite
     yield f"| {what} | {OURS} | {compared} |"
     yield "|---|---:|---|"
     for row in (row for group in groups for row in group["row"] if "readme" in row):
-        yield f"| {row['readme'][language]} | {_cells(row, run, language)} |"
+        if row["step"] in steps_of(run):
+            yield f"| {row['readme'][language]} | {_cells(row, run, language)} |"
 
 
 def with_newest(run: StoredRun, newest: StoredRun) -> StoredRun:

@@ -99,3 +99,22 @@ def test_a_step_that_is_measured_again_names_its_own_run() -> None:
     assert "one run of version 1 (commit d)" in text
     assert "commit a" not in text
     assert "commit b" not in text
+
+
+def test_a_step_that_was_never_measured_is_named_and_has_no_rows() -> None:
+    """A new step can be committed before its first run, and the page says that it is missing."""
+    figures: tables.Figures = {"etcd": (100.0, "/s"), "ss-govern": (1.0, "/s")}
+    run = tables.StoredRun(
+        version="1",
+        commit="a",
+        date="d",
+        machine="m",
+        versions=[],
+        steps={"s": {"a: rate": figures}},
+    )
+    new = tables.Row(step="new", title="t", en="Reads", zh="读", readme={"en": "Reads"})
+    groups = [tables.Group(en="G", zh="组", row=[ROW]), tables.Group(en="New", zh="新", row=[new])]
+    *lines, last = tables.page_table(groups, run, "en")
+    assert [each.split("|")[1].strip() for each in lines[2:] if "|" in each] == ["**G**", "Writes"]
+    assert last.startswith("The steps `new` have not been measured")
+    assert "Reads" not in "".join(tables.readme_table(groups, run, "en"))
