@@ -146,8 +146,6 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
             if real is not None:
                 await real.change()
                 print("  the real clients have whole lists, and got a new item", flush=True)
-        if asked.reports:
-            print(f"  the collector has stored {fleet.reports_stored:,} reports", flush=True)
         for task in started:
             task.cancel()
     return run

@@ -111,11 +111,14 @@ class CompanyRun:
         """Time the block. Losses since the previous event count too."""
         fleet, notes = self._fleet, list[str]()
         fleet.failures.clear()
+        fleet.reports_stored = 0
         begun_s, cpu_s, load_s = time.monotonic(), self._installation.cpu_s(), _load_busy_s()
         yield notes
         seconds, cpu_s = time.monotonic() - begun_s, self._installation.cpu_s() - cpu_s
         load_share = (_load_busy_s() - load_s) / seconds
         await asyncio.sleep(watch_s)
+        if fleet.sends_reports:
+            notes.append(f"{fleet.reports_stored:,} reports stored")
         counts = fleet.failures.copy(), fleet.losses.copy()
         fleet.losses.clear()
         self.results.append(

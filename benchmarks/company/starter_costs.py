@@ -78,6 +78,7 @@ class _RunningCompany:
         await asyncio.sleep(_CONFIRMING_S)
         start_s = nodes.cpu_s() - cpu_s - empty_share * (time.monotonic() - begun_s)
         self.fleet.failures.clear()
+        self.fleet.reports_stored = 0
         rest_share = await self._share(_REST_S) - empty_share
         figures = [
             Figure(start_s / self.count, "s"),
