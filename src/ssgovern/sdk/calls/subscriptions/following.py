@@ -16,7 +16,7 @@ from functools import partial
 from ssgovern.errors import ClosedError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA, Usage
-from ssgovern.runtime.tasks import TaskGroup, cancelled
+from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.following.documents import ReceivedDocument
 from ssgovern.sdk.client.following.view import CompanionRevisions, TopicView
@@ -99,7 +99,7 @@ class RuleFeed:
         self._tried = {each: asyncio.Event() for each in (service.service, EVERY_SERVICE)}
         self._read: dict[str, ReadDocument] = {}
         self.is_started = False
-        self._task: asyncio.Task[None] | None = None
+        self._tasks: list[asyncio.Task[None]] = []
         self._ending: asyncio.TimerHandle | None = None
         self._is_rejected = False
         """Whether the nodes refuse to let this client read the service's own rules."""
@@ -114,7 +114,8 @@ class RuleFeed:
         rule set, and `on_rules` is called again when the rules arrive. Raises only ClosedError.
         """
         self._client.check_open()
-        self._task = asyncio.create_task(self._follow_all(), name=f"ssgovern {self!r}")
+        name = f"ssgovern {self!r}"
+        self._tasks = [asyncio.create_task(self._follow(each), name=name) for each in self._tried]
         try:
             async with asyncio.timeout(timeout_s):
                 for tried in self._tried.values():
@@ -127,8 +128,11 @@ class RuleFeed:
         """Stop following. `rules` stays readable."""
         if self._ending is not None:
             self._ending.cancel()
-        if self._task is not None and not self._task.done():
-            await cancelled(self._task)
+        running = [each for each in self._tasks if each.cancel()]
+        while running:
+            await cancelled(running.pop())
+        # A node collects no cycles among old objects, and it opens and closes many feeds.
+        self._followers, self._tasks, self._ending, self.on_received = {}, [], None, tuple
 
     def defer(self) -> None:
         """Acknowledge nothing until `confirm`. For an `on_rules` that applies the rules later."""
@@ -162,11 +166,6 @@ class RuleFeed:
         topic = self._client.topic(self.service._replace(group=group, service=item_prefix(service)))
         return ShardPattern(*topic, features=self._features)
 
-    async def _follow_all(self) -> None:
-        async with TaskGroup() as tasks:
-            for service in self._tried:
-                tasks.create_task(self._follow(service))
-
     async def _follow(self, service: str) -> None:
         """Subscribe to a service's rules, and keep trying if the subscription fails.
 
@@ -198,13 +197,13 @@ class RuleFeed:
 
     async def _follow_once(self, service: str, group: str, pattern: ShardPattern) -> str:
         """Follow a service's rules until the subscription fails, and return why it failed."""
-        failures: asyncio.Queue[str] = asyncio.Queue(1)
+        failure: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         source = item_source(self._client, group, self._labels)
         follower = ItemFollower(
             source._replace(is_in_trial=self._is_in_trial),
             [pattern],
             lambda _versions: self._on_versions(),
-            partial(_offer, failures),
+            partial(_offer, failure),
             self._usage_of,
         )
         await follower.open(_OPEN_S)
@@ -213,7 +212,7 @@ class RuleFeed:
             self._is_rejected &= service == EVERY_SERVICE
             self._tried[service].set()
             self._on_versions()
-            return await failures.get()
+            return await failure
         finally:
             follower.close()
 
@@ -310,9 +309,9 @@ class RuleFeed:
             self._on_rules(rules)
 
 
-def _offer(failures: asyncio.Queue[str], reason: str) -> None:
-    if failures.empty():
-        failures.put_nowait(reason)
+def _offer(failure: asyncio.Future[str], reason: str) -> None:
+    if not failure.done():
+        failure.set_result(reason)
 
 
 def _read(name: str, version: ConfigVersion) -> ReadDocument:

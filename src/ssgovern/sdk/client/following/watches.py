@@ -123,7 +123,8 @@ class Watches:
         self._refusals: set[str] = set()
         self._refusals_until_s = 0.0
         self._watches: dict[Target, Watch[Any]] = {}
-        self._patterns: dict[Pattern, Watch[Any]] = {}
+        self._patterns: dict[ShardId | None, dict[Pattern, Watch[Any]]] = {}
+        """By their one shard, or under None. A node's relay has one for each service's rules."""
         self._entries: dict[ServiceKey, _Entry] = {}
         self._empty: dict[ServiceKey, float] = {}
         """Empty services, with the time each became empty; oldest first."""
@@ -161,9 +162,10 @@ class Watches:
         if watch is None:
             watch = self._watches[target] = Watch(target, self._runtime.wall_ms())
             if isinstance(target, Pattern):
-                self._patterns[target] = watch
+                shard = _only_shard(watch)
+                self._patterns.setdefault(shard, {})[target] = watch
                 for key, entry in self._entries.items():
-                    if target.matches(key):
+                    if (shard is None or shard == entry.shard) and target.matches(key):
                         self._cover(entry, watch)
             else:
                 self._cover(self._entry(target), watch)
@@ -267,10 +269,18 @@ class Watches:
         entry = self._entries.get(key)
         if entry is None:
             entry = self._entries[key] = _Entry(self.view_of(key), self._cluster_id)
-            for pattern, watch in self._patterns.items():
-                if pattern.matches(key):
-                    self._cover(entry, watch)
+            for watch in self._matching(key):
+                self._cover(entry, watch)
         return entry
+
+    def _matching(self, key: ServiceKey) -> list[Watch[Any]]:
+        """Return the watches of the patterns that cover a topic."""
+        return [
+            watch
+            for shard in (None, shard_of(*key))
+            for pattern, watch in self._patterns.get(shard, {}).items()
+            if pattern.matches(key)
+        ]
 
     def _cover(self, entry: _Entry, watch: Watch[Any]) -> None:
         entry.watches.append(watch)
@@ -279,11 +289,13 @@ class Watches:
     def _drop(self, watch: Watch[Any]) -> None:
         for feed in watch.feeds():
             feed.feeder.remove(feed)
+        # Feeds refer to their watch, and a node collects no cycles among old objects.
+        watch.serving, watch.coming = {}, {}
         if self._watches.get(watch.target) is not watch:
             return
         del self._watches[watch.target]
         if isinstance(watch.target, Pattern):
-            del self._patterns[watch.target]
+            del self._patterns[_only_shard(watch)][watch.target]
         for key in watch.views:
             entry = self._entries[key]
             entry.watches.remove(watch)
@@ -636,7 +648,7 @@ class Watches:
     def _wanted(self, wire_key: model_pb2.ServiceKey) -> _Entry | None:
         key = key_from_wire(wire_key)
         entry = self._entries.get(key)
-        if entry is None and any(pattern.matches(key) for pattern in self._patterns):
+        if entry is None and self._matching(key):
             entry = self._entry(key)
         # The entry is None if the push was sent before the node processed our unsubscribe.
         return entry
@@ -719,6 +731,10 @@ class Watches:
                 feed.stop()
                 feed.feeder.ask(feed)
             watch.became_stale(now_ms)
+
+
+def _only_shard(watch: Watch[Any]) -> ShardId | None:
+    return watch.shards[0] if isinstance(watch.target, ShardPattern) else None
 
 
 def _note_companions(view: TopicView[Any], at: LogPosition, sent: native_pb2.Companions) -> None:
