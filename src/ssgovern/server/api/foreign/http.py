@@ -198,7 +198,7 @@ class Request:
 
         self._port.check_running()
         self.note_read(time_ms)
-        return self._port.listeners.listening(check_all, self._receive)
+        return self._port.listeners.listening(check_all, self._scope)
 
 
 def answer_together(requests: Iterable[Request], response: Response) -> None:

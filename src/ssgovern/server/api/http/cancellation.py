@@ -6,12 +6,13 @@ Invariant: the cancellation is immediate, whatever the handler is waiting for.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Callable
+from contextlib import AbstractAsyncContextManager
 
-from starlette.types import Receive
+from starlette.types import Receive, Scope
 
 from ssgovern.errors import SsGovernError
+from ssgovern.server.api.http.request import LEFT_EXTENSION
 
 
 class ListenerLeft(Exception):  # noqa: N818 - it aborts a response, and is not an error
@@ -19,30 +20,57 @@ class ListenerLeft(Exception):  # noqa: N818 - it aborts a response, and is not 
 
 
 class _Listener:
-    """One long-running response. `check` raises once the client has lost permission."""
+    """The block of one long-running response. A node has thousands, so it needs no task."""
 
-    def __init__(self, check: Callable[[], None], until: asyncio.Timeout) -> None:
+    __slots__ = ("_check", "_failure", "_listening", "_on_left", "_task")
+
+    def __init__(
+        self, listening: dict[_Listener, None], check: Callable[[], None], scope: Scope
+    ) -> None:
+        self._listening = listening
         self._check = check
-        self._until = until
-        self.is_over = False
-        """Whether the `listening` block has ended or is being cancelled."""
-        self.refusal: Exception | None = None
+        self._on_left = scope.get("extensions", {}).get(LEFT_EXTENSION)
+        self._failure: Exception | None = None
+        self._task: asyncio.Task[object] | None = None
+
+    async def __aenter__(self) -> None:
+        if self._on_left is not None and self._on_left(self._leave):
+            raise ListenerLeft
+        self._task = asyncio.current_task()
+        self._listening[self] = None
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        task, self._task = self._task, None
+        failure, self._failure = self._failure, None
+        del self._listening[self]
+        if self._on_left is not None:
+            self._on_left(None)
+        # As in `asyncio.timeout`, a cancellation from elsewhere goes on.
+        is_ours = failure is not None and task is not None and not task.uncancel()
+        if failure is not None and is_ours and kind is asyncio.CancelledError:
+            try:
+                raise failure from None
+            finally:
+                del failure
 
     def recheck(self) -> None:
         """Cancel the response if the client has lost permission."""
         try:
             self._check()
         except SsGovernError as error:
-            # This code runs in the task that changed the permissions, so do not raise here. Store
-            # the error, and let the request's own task raise it.
-            self.refusal = self.refusal or error
-            self.end()
+            self._end_soon(error)
 
-    def end(self) -> None:
-        """Cancel the response."""
-        if not self.is_over:
-            self.is_over = True
-            self._until.reschedule(asyncio.get_running_loop().time())
+    def _leave(self) -> None:
+        self._end_soon(ListenerLeft())
+
+    def _end_soon(self, failure: Exception) -> None:
+        # The request's own task may be the one that runs, for example to change the permissions.
+        asyncio.get_running_loop().call_soon(self._end, failure)
+
+    def _end(self, failure: Exception) -> None:
+        if self._task is not None and self._failure is None:
+            self._failure = failure
+            self._task.cancel()
 
 
 class Listeners:
@@ -59,31 +87,14 @@ class Listeners:
         for listener in list(self._listening):
             listener.recheck()
 
-    @asynccontextmanager
-    async def listening(self, check: Callable[[], None], receive: Receive) -> AsyncIterator[None]:
+    def listening(
+        self, check: Callable[[], None], scope: Scope
+    ) -> AbstractAsyncContextManager[None]:
         """Run a block while its client is connected and `check` passes.
 
-        Raises the error from `check`, or ListenerLeft. The request body must already have been
-        read.
+        Raises the error from `check`, or ListenerLeft.
         """
-        leaving = asyncio.get_running_loop().create_task(left(receive))
-        until = asyncio.timeout(None)
-        listener = _Listener(check, until)
-        try:
-            async with until:
-                leaving.add_done_callback(lambda _: listener.end())
-                self._listening[listener] = None
-                try:
-                    yield
-                finally:
-                    del self._listening[listener]
-                    listener.is_over = True
-        except TimeoutError:
-            if not until.expired():
-                raise
-            raise listener.refusal or ListenerLeft from None
-        finally:
-            leaving.cancel()
+        return _Listener(self._listening, check, scope)
 
 
 async def left(receive: Receive) -> None:

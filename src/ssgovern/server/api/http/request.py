@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from functools import cache
+from functools import lru_cache
 from typing import Literal, TypeVar, cast, get_args, get_origin
 from urllib.parse import parse_qsl, unquote
 
@@ -38,10 +38,15 @@ JSON_MEDIA_TYPE = "application/json"
 PATCH_MEDIA_TYPE = "application/merge-patch+json"
 EVENTS_MEDIA_TYPE = "text/event-stream"
 _PLAIN_TYPES = (int, float, bool, str)
+_CACHED_QUERY_CHARS_MAX = 16
 OPENED_EXTENSION = "ssgovern.opened"
 """The scope's extension with the loop time at which the connection was opened."""
 CLOSE_EXTENSION = "ssgovern.close"
 """The scope's extension with the function that closes the connection without a response."""
+LEFT_EXTENSION = "ssgovern.left"
+"""The scope's extension that sets a function to call when the client disconnects, or None. It
+returns whether the client has already done so.
+"""
 TIME_EXTENSION = "ssgovern.time"
 """The key in `scope["extensions"]` for the function that resets a request's timeout."""
 WHO = "ssgovern.who"
@@ -138,13 +143,14 @@ def _decoded(name: str, part: str) -> str:
 
 def query_of(kind: type[M], text: str) -> M:
     """Return the parameters of a request. Raises InvalidArgumentError, LimitExceededError."""
-    return _parsed_query(kind, text) if text else cast("M", _empty_query(kind))
+    is_short = len(text) <= _CACHED_QUERY_CHARS_MAX
+    return cast("M", _short_query(kind, text)) if is_short else _parsed_query(kind, text)
 
 
-@cache
-def _empty_query(kind: type[BaseModel]) -> BaseModel:
-    """Return the default parameters. Requests can share them, because queries are frozen."""
-    return _parsed_query(kind, "")
+@lru_cache(maxsize=512)
+def _short_query(kind: type[BaseModel], text: str) -> BaseModel:
+    """Return common parameters, such as `wait=5s`. Requests can share them, as they are frozen."""
+    return _parsed_query(kind, text)
 
 
 def _parsed_query(kind: type[M], text: str) -> M:

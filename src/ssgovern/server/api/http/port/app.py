@@ -285,7 +285,7 @@ class HttpApp:
                 gate.check(gate.who(headers), target, request)
 
         if query.waits:
-            async with self._listeners.listening(check, receive):
+            async with self._listeners.listening(check, scope):
                 answer = await target.handle(self.context, request)
         elif method in _READING:
             answer = await target.handle(self.context, request)
@@ -293,27 +293,22 @@ class HttpApp:
             with forwarding(is_guarded=not target.guards):
                 answer = await target.handle(self.context, request)
         if isinstance(answer, Stream):
-            await self._stream(answer, method, receive, send, check)
+            await self._stream(answer, scope, send, check)
         else:
             await _send_document(send, target, answer, headers)
 
     async def _stream(
-        self,
-        stream: Stream,
-        method: str,
-        receive: Receive,
-        send: Send,
-        check: Callable[[], None],
+        self, stream: Stream, scope: Scope, send: Send, check: Callable[[], None]
     ) -> None:
         """Send events until the stream ends, or the client disconnects or loses permission."""
-        if method == "HEAD":
+        if scope["method"] == "HEAD":
             await stream.events.aclose()
             await _send(send, 200, _EVENTS, b"")
             return
         await send(_start(200, _EVENTS))
         last = b""
         try:
-            async with self._listeners.listening(check, receive):
+            async with self._listeners.listening(check, scope):
                 async for event in stream.events:
                     check()
                     await send({"type": "http.response.body", "body": event, "more_body": True})

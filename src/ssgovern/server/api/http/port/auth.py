@@ -237,7 +237,8 @@ class Gate:
         """Audit each operation of a request, or else the request, if it is a write or is denied."""
         if self._audit is None:
             return
-        method, ended = scope["method"], list[tuple[str, Permit]](scope.pop(PERMITS, ()))
+        method = scope["method"]
+        ended: list[tuple[str, Permit]] = scope.pop(PERMITS, [])
         refused = isinstance(error, (UnauthenticatedError, PermissionDeniedError))
         # Skip log-ins here: `note_log_in` audits them, because it knows the user name.
         done = path == LOGIN_PATH or path.startswith(REVIEWS) or _is_renewal(path)

@@ -43,6 +43,7 @@ from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
 from ssgovern.server.api.http.request import (
     CLOSE_EXTENSION,
     EVENTS_MEDIA_TYPE,
+    LEFT_EXTENSION,
     OPENED_EXTENSION,
     TIME_EXTENSION,
 )
@@ -288,6 +289,7 @@ class HttpConnection(HttpToolsProtocol):
         self._deadline_s = 0.0
         self._answering: RequestResponseCycle | None = None
         """The request being answered. With pipelining, uvicorn's `cycle` may be a later one."""
+        self._on_left: Callable[[], None] | None = None
         self._in_head = True
         """Whether the next request's head (request line and headers) is still incomplete."""
         self._read_bytes = 0
@@ -471,6 +473,7 @@ class HttpConnection(HttpToolsProtocol):
             TIME_EXTENSION: self._set_timeout,
             OPENED_EXTENSION: self._opened_s,
             CLOSE_EXTENSION: self._close_unanswered,
+            LEFT_EXTENSION: self._call_on_left,
         }
         self.scope["extensions"] = extensions  # type: ignore[typeddict-item]
         super().on_headers_complete()
@@ -540,7 +543,17 @@ class HttpConnection(HttpToolsProtocol):
             return False
         answering.disconnected = True
         answering.message_event.set()
+        if self._on_left is not None:
+            self._on_left()
         return answering.response_started
+
+    def _call_on_left(self, on_left: Callable[[], None] | None) -> bool:
+        has_left = self._answering is None or self._answering.disconnected
+        self._on_left = None if has_left else on_left
+        if self._on_left is not None:
+            # Uvicorn stops reading at a pipelined request, and would not see the disconnect.
+            self.flow.resume_reading()
+        return has_left
 
     def _count_head(self, size_bytes: int) -> None:
         self._head_bytes += size_bytes
