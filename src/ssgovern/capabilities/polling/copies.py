@@ -18,7 +18,7 @@ from ssgovern.capabilities.polling.items.shared_item import SharedItem
 from ssgovern.capabilities.polling.services.shared_service import SharedService, Trials, service_of
 from ssgovern.capabilities.polling.shared_copy import CopyContext, SharedCopy
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
-from ssgovern.errors import OverloadedError, SsGovernError, UnavailableError
+from ssgovern.errors import OverloadedError, ShuttingDownError, SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, ServiceKey, shard_of
 from ssgovern.model.topics import split_group, topic_of
 from ssgovern.sdk.client.capability import in_namespace
@@ -67,6 +67,7 @@ class SharedCopies:
         self._relays: dict[Registry, dict[ServiceKey, None]] = {}
         """Each of the node's clients, with the topics that it feeds."""
         self._opening = asyncio.Lock()
+        self._is_closed = False
         self._awaited: dict[ServiceKey, tuple[LogPosition, float]] = {}
         """The position of each topic's last wait, and until when that concerns a new copy."""
         self._last_changes: dict[tuple[ServiceKey, LogPosition], int | None] = {}
@@ -78,11 +79,13 @@ class SharedCopies:
     # --- the copies ------------------------------------------------------------------------
 
     async def make_room(self) -> None:
-        """Open a relay unless one has room for the copies of a poll. Raises UnavailableError."""
+        """Open a relay unless one has room for the copies of a poll. Raises SsGovernError."""
         if not self._has_room():
             async with self._opening:
                 if not self._has_room():
                     self._relays[await self._cluster.relay(self._node)] = {}
+        if self._is_closed:
+            raise ShuttingDownError("this node is stopping")
 
     def check_service(self, key: ServiceKey) -> None:
         """Raise OverloadedError if a service would be one too many."""
@@ -134,6 +137,7 @@ class SharedCopies:
 
     def close(self) -> None:
         """End all copies."""
+        self._is_closed = True
         for copy in [*self._all()]:
             self._drop(copy)
 

@@ -7,6 +7,7 @@ more is sent.
 from __future__ import annotations
 
 import asyncio
+import math
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import ItemsFor
@@ -31,6 +32,9 @@ from ssgovern.server.api.http.endpoints.watching import seconds_of
 from ssgovern.server.api.http.request import WHO, ApiRequest
 from ssgovern.transport.signal import Signal
 
+_TICK_S, _ALIGNED_FROM_S = 0.05, 1.0
+"""Idle polls end together, because waking for a single one costs a node more than answering it."""
+
 
 class Poll:
     """A request of `pollAll`, `pollServices` or `pollItems`. Close it once it has been opened."""
@@ -38,6 +42,7 @@ class Poll:
     __slots__ = (
         "_context",
         "_deadline_s",
+        "_held_until_s",
         "_open",
         "_program_id",
         "_request",
@@ -58,6 +63,10 @@ class Poll:
         wait_s = seconds_of(query.wait or "0")
         request.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
         self._deadline_s = asyncio.get_running_loop().time() + wait_s
+        if wait_s >= _ALIGNED_FROM_S:
+            self._deadline_s -= self._deadline_s % _TICK_S
+        self._held_until_s = math.inf
+        """When to send the additions that are being held back."""
         self._context = context
         self._request = request
         self._program_id = program_id
@@ -79,7 +88,7 @@ class Poll:
         if self.programs.find(self.session_id) is None:
             check_name("namespace", self._request.path["namespace"])
             check_name("group", self._request.path["group"])
-        return await self.programs.admit(self.session_id, self._request.caller)
+        return await self.programs.admit(self.session_id, self._request.caller, self._deadline_s)
 
     def key_of(self, service: str) -> ServiceKey:
         """Return the key of a name in the poll's group."""
@@ -130,10 +139,12 @@ class Poll:
 
     async def wait(self) -> bool:
         """Wait for news. Return False if the poll must end without looking for more."""
-        left_s = self._deadline_s - asyncio.get_running_loop().time()
-        is_woken = left_s > 0 and await self._signal.wait(left_s)
+        now_s = asyncio.get_running_loop().time()
+        if self._deadline_s <= now_s:
+            return False
+        is_woken = await self._signal.wait(min(self._deadline_s, self._held_until_s) - now_s)
         self._signal.clear()
-        return is_woken and self.is_latest
+        return (is_woken or self._held_until_s < self._deadline_s) and self.is_latest
 
     # --- changes ---------------------------------------------------------------------------
 
@@ -144,7 +155,8 @@ class Poll:
             services.rights_seen = self.programs.rights_revision
         if not services.is_due:
             return []
-        changed = services.changes(as_deltas=as_deltas)
+        changed = services.changes(self._deadline_s, as_deltas=as_deltas)
+        self._held_until_s = services.held_until_s
         self._note_progress(services, is_behind=services.is_due)
         return changed
 

@@ -109,13 +109,13 @@ class Programs:
         """Return a program that the node serves."""
         return self._programs.get(session_id)
 
-    async def admit(self, session_id: SessionId, caller: str) -> Program:
+    async def admit(self, session_id: SessionId, caller: str, deadline_s: float) -> Program:
         """Return a program, which may have to wait for its turn. Raises OverloadedError.
 
         The caller must give a new program its subscriptions before it awaits anything.
         """
         if session_id not in self._programs:
-            await self._room.admit(caller)
+            await self._room.admit(caller, deadline_s)
         await self.copies.make_room()
         if session_id not in self._programs:
             self._room.acquire(caller)
@@ -127,7 +127,7 @@ class Programs:
         if program.services is None:
             who = SubscriberIdentity(program.id, "", address)
             program.services = ServicesFollower(who, self._wakeups, self.copies, group)
-            self.copies.everyone[program.services] = None
+            self._add(program.services)
         return program.services
 
     def items_of(self, program: Program, group: ServiceKey, address: str) -> ItemsFollower:
@@ -135,8 +135,12 @@ class Programs:
         if program.items is None:
             who = SubscriberIdentity(program.id, "", address)
             program.items = ItemsFollower(who, self._wakeups, self.copies, group)
-            self.copies.everyone[program.items] = None
+            self._add(program.items)
         return program.items
+
+    def _add(self, subscriber: PollingSubscriber) -> None:
+        self.copies.everyone[subscriber] = None
+        subscriber.rights_seen = self.rights_revision
 
     # --- leaving ---------------------------------------------------------------------------
 

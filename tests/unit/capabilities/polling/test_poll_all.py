@@ -69,6 +69,26 @@ def test_a_large_list_arrives_as_its_changes() -> None:
     with_polled_cluster(body)
 
 
+def test_only_further_instances_wait_for_each_other() -> None:
+    """Each arrives within a second; a first instance and a removal are sent at once."""
+
+    async def body(cluster: PolledCluster) -> None:
+        admin, program = cluster.admin, await Poller("web", 1, "orders").catch_up()
+        cluster.start(program)
+        first = await admin.register("orders", host="h", port=1)
+        await until(lambda: program.ids("orders"), 0.1)
+        answers = len(program.answers)
+        for port in range(2, 7):
+            await admin.register("orders", host="h", port=port)
+            await asyncio.sleep(0.05)
+        await until(lambda: len(program.ids("orders")) == 6, 0.7)
+        assert len(program.answers) == answers + 1
+        await first.deregister()
+        await until(lambda: len(program.ids("orders")) == 5, 0.1)
+
+    with_polled_cluster(body)
+
+
 def test_a_program_at_rest_sends_no_state() -> None:
     """The node asks for a state that it lacks, and ignores one that has been overtaken."""
 

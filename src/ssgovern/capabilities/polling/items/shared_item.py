@@ -122,6 +122,7 @@ class SharedItem(SharedCopy):
         self.is_closed = True
         if self._loading is not None:
             self._loading.cancel()
+            self._loading = None
         self._watches.release(self._watch, self)
         self._wake()
 

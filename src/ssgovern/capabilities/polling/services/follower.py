@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import logging
+import math
 from collections.abc import Callable, Collection
 
 from ssgovern import limits
@@ -26,6 +27,11 @@ from ssgovern.server.service.relayed import UNCONFIRMED, Confirmation
 
 _logger = logging.getLogger("ssgovern.polling")
 
+_MERGE_S = 0.8
+"""After an answer, further instances of a known service wait this long for more. Each answer costs
+a new request, so a fleet that starts would otherwise keep its nodes busy.
+"""
+
 ProblemOf = Callable[[ServiceKey, bool], str]
 """Returns why the program cannot follow a service, as its own or as a callee; empty if it can."""
 
@@ -43,6 +49,7 @@ class _Use:
         "fault",
         "has_had_list",
         "is_switching",
+        "is_urgent",
         "own",
         "refusal",
         "sent",
@@ -64,6 +71,14 @@ class _Use:
         self.blamed: dict[str, int] | None = None
         """The documents that the fault concerns, each with its last accepted version."""
         self.has_had_list = self.is_switching = False
+        self.is_urgent = True
+        """Whether the program may lack more than some further instances."""
+
+    def on_change(self, *, is_urgent: bool) -> None:
+        """Wake the program, unless it is known to be woken soon enough."""
+        self.is_urgent |= is_urgent
+        if is_urgent or self.subscriber.held_until_s == math.inf:
+            self.subscriber.wake()
 
     def follow(self, copy: SharedService | None) -> None:
         """Follow another copy, or none."""
@@ -109,13 +124,25 @@ class _Use:
 class ServicesFollower(PollingSubscriber):
     """The services of one program."""
 
-    __slots__ = ("_copies", "_group", "_identity", "_introduction", "_uses", "_variants")
+    __slots__ = (
+        "_copies",
+        "_group",
+        "_identity",
+        "_introduction",
+        "_sent_s",
+        "_uses",
+        "_variants",
+        "held_until_s",
+    )
 
     def __init__(
         self, who: SubscriberIdentity, wakeups: Wakeups, copies: SharedCopies, group: ServiceKey
     ) -> None:
         """`group` has the namespace and the group of the services."""
         super().__init__(who, wakeups)
+        self.held_until_s = math.inf
+        """When to send the additions that `changes` has held back."""
+        self._sent_s = -math.inf
         self._copies = copies
         self._group = group
         self._uses: dict[tuple[str, bool], _Use] = {}
@@ -155,19 +182,37 @@ class ServicesFollower(PollingSubscriber):
             sent, use.sent = use.sent, None
             if sent is not None and sent[0] == use.applied:
                 use.confirm(*sent)
+            elif sent is not None:
+                use.is_urgent = True
 
-    def changes(self, *, as_deltas: bool) -> list[bytes]:
-        """Return the services that the program lacks, and confirm the others."""
-        found, self.is_due = [], False
+    def changes(self, deadline_s: float, *, as_deltas: bool) -> list[bytes]:
+        """Return the services that the program lacks, and confirm the others.
+
+        Mere additions may be held back until `held_until_s`, which is then before `deadline_s`.
+        """
+        found: list[bytes] = []
+        lacking: list[tuple[_Use, ServiceRendering, ServiceRevision]] = []
+        self.is_due, self.held_until_s = False, math.inf
         for use in self._uses.values():
             if use.refusal is not None:
                 found += [use.refusal.whole] if use.refusal.tag != use.applied else []
             elif (newest := self._step(use)) is None:
                 self.is_due = True
-            elif (rendering := newest[0]).tag != use.applied:
-                use.sent = rendering.tag, newest[1]
-                found.append(rendering.since(use.applied) if as_deltas else rendering.whole)
-        self.is_due |= bool(found)
+            elif newest[0].tag != use.applied:
+                lacking.append((use, *newest))
+            else:
+                use.is_urgent = False
+        if not (found or lacking):
+            return []
+        self.is_due, now_s = True, self._wakeups.loop.time()
+        is_urgent = found or any(use.is_urgent for use, _, _ in lacking)
+        if not is_urgent and now_s + 0.001 < self._sent_s + _MERGE_S < deadline_s:
+            self.held_until_s = self._sent_s + _MERGE_S
+            return []
+        self._sent_s = now_s
+        for use, rendering, revision in lacking:
+            use.sent, use.is_urgent = (rendering.tag, revision), False
+            found.append(rendering.since(use.applied) if as_deltas else rendering.whole)
         return found
 
     # --- PollingSubscriber -----------------------------------------------------------------
@@ -231,7 +276,7 @@ class ServicesFollower(PollingSubscriber):
         if trials != copy.trials or copy.is_closed:
             copy = self._copies.service(copy.key, trials)
             use.follow(copy)
-            use.is_switching = True
+            use.is_switching = use.is_urgent = True
         revision = copy.revision(is_checked=use.is_switching)
         # A copy that still holds a change back would return the program to an older version.
         if revision is None or (use.is_switching and not revision.is_settled):

@@ -79,6 +79,9 @@ class ServiceUser(Protocol):
     def own(self) -> bool:
         """Whether it is the program's own service, of which it follows only the rules."""
 
+    def on_change(self, *, is_urgent: bool) -> None:
+        """Handle a change. It is urgent unless it only adds to instances that can be called."""
+
 
 class SharedService(SharedCopy):
     """Follows a service from its creation until `close`."""
@@ -94,6 +97,8 @@ class SharedService(SharedCopy):
         self._listed: tuple[Instance, ...] = ()
         self._revision: ServiceRevision | None = None
         self._is_outdated = True
+        self._has_only_grown = False
+        """Whether the list has had nothing but additions since `_listed`."""
         self._running_trials: list[tuple[str, int, Audience]] | None = None
         self._awaits_owners: bool | None = None
         self._renderings: dict[Variant, ServiceRendering] = {}
@@ -184,14 +189,16 @@ class SharedService(SharedCopy):
         if change.key != self.key:
             # A trial that begins or ends changes no rule of the programs outside it.
             self._running_trials = None
-            self._wake(is_for_own=True)
-        elif self._pairing is not None:
+            self._wake()
+            return
+        self._has_only_grown &= not (change.changed or change.removed)
+        if self._pairing is not None:
             self._pairing.step()
 
     def close(self) -> None:
-        self.is_closed = True
+        self.is_closed, self.is_loaded = True, False
         self._task.cancel()
-        self._wake(is_for_own=True)
+        self._wake()
 
     # --- following -------------------------------------------------------------------------
 
@@ -215,10 +222,13 @@ class SharedService(SharedCopy):
                 self._running_trials = None
                 await asyncio.sleep(self.context.pause_s(self))
                 self.is_loaded = True
-                self._wake(is_for_own=True)
+                self._wake()
                 await asyncio.get_running_loop().create_future()
         finally:
             await feed.close()
+            # A node collects no cycles among old objects.
+            del self._feed, self._task
+            self._pairing = None
 
     def _is_in_trial(self, name: str, trial: ConfigVersion) -> bool:
         return (name, trial.revision) in self.trials
@@ -226,17 +236,21 @@ class SharedService(SharedCopy):
     def _on_rules(self, _rules: RuleSet) -> None:
         if self._pairing is not None:
             self._pairing.pass_list()
-        self._wake(is_for_own=True)
+        self._wake()
 
     def _on_list(self, instances: tuple[Instance, ...]) -> None:
-        self._listed, self._awaits_owners = instances, None
-        self._wake(is_for_own=False)
+        is_urgent = not (self._has_only_grown and any(each.available for each in self._listed))
+        self._listed, self._awaits_owners, self._is_outdated = instances, None, True
+        # A part of the changes may still be held back, and come with the next call.
+        self._has_only_grown = self._view is not None and instances is self._view.documents
+        for each in self.users if self.is_loaded else ():
+            if not each.own:
+                each.on_change(is_urgent=is_urgent)
 
-    def _wake(self, *, is_for_own: bool) -> None:
+    def _wake(self) -> None:
         self._is_outdated = True
         for each in self.users if self.is_loaded or self.is_closed else ():
-            if is_for_own or not each.own:
-                each.subscriber.wake()
+            each.on_change(is_urgent=True)
 
 
 def _is_like(one: ServiceRevision, other: ServiceRevision) -> bool:
