@@ -215,7 +215,8 @@ final class ItemFollower implements SmartApplicationListener, PolledItems {
       ownPoll.stop();
     }
     if (isCarried) {
-      restartProcessPoll.run();
+      // A change ends the open poll, and the next one has no items. A request now could arrive
+      // after the process's farewell, and the node would then wait for the process again.
       return;
     }
     try {

@@ -45,10 +45,11 @@ public final class Lease {
     return isPolled;
   }
 
-  /** Adds the lease to the poll, or removes it. */
+  /** Adds the lease to the poll at once, or leaves it out from the next request on. */
   public synchronized void setHeld(boolean isNowHeld) {
-    if (isHeld != isNowHeld) {
-      isHeld = isNowHeld;
+    boolean isNew = isNowHeld && !isHeld;
+    isHeld = isNowHeld;
+    if (isNew) {
       restartPoll.run();
     }
   }

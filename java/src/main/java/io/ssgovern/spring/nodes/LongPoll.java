@@ -60,6 +60,7 @@ public abstract class LongPoll {
 
   public final void stop() {
     threads.shutdownNow();
+    restart();
   }
 
   /** Posts to one node. Throws CancellationException once the request is superseded. */
