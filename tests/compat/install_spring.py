@@ -12,6 +12,10 @@ from pages import INSTALLED
 ROOT, BUILT = Path(__file__).parents[2], INSTALLED / "spring"
 JAVA_8 = INSTALLED / "java8/bin/java"
 LAST_RELEASE = BUILT / "0.7.0"
+ARCHIVES = {
+    "0.7.0": ROOT / "tests/formats/8/source.tar.xz",
+    "0.8.0": ROOT / "tests/formats/9-0.8.0/source.tar.xz",
+}
 RELEASES = {
     "boot2": "boot=2.7.18 cloud=2021.0.9 gateway=spring-cloud-starter-gateway without=Rest"
     " alibaba=2021.0.6.1 sentinel=1.8.6 nacos=2.2.0 admin=2.7.16",
@@ -33,14 +37,19 @@ def _copy(source: Path, name: str) -> Path:
     return shutil.copytree(source, BUILT / name, ignore=shutil.ignore_patterns("target"))
 
 
+def install_release(version: str) -> Path:
+    """Install a released starter from its archived sources, and return their folder."""
+    folder = BUILT / version
+    shutil.rmtree(folder, ignore_errors=True)
+    folder.mkdir(parents=True)
+    subprocess.run(["tar", "-xf", ARCHIVES[version], "java", "examples"], cwd=folder, check=True)
+    _maven(folder / "java", "-Dmaven.test.skip", "install")
+    return folder
+
+
 def build_last_release() -> None:
     """Build the example of 0.7.0 with its own starter, for the test of an upgrade."""
-    shutil.rmtree(LAST_RELEASE, ignore_errors=True)
-    LAST_RELEASE.mkdir(parents=True)
-    archive = ROOT / "tests/formats/8/source.tar.xz"
-    subprocess.run(["tar", "-xf", archive, "java", "examples"], cwd=LAST_RELEASE, check=True)
-    _maven(LAST_RELEASE / "java", "-Dmaven.test.skip", "install")
-    _maven(LAST_RELEASE / "examples/spring", "package")
+    _maven(install_release("0.7.0") / "examples/spring", "package")
 
 
 def main() -> None:
@@ -54,6 +63,7 @@ def main() -> None:
     _maven(ROOT / "java", *STARTER_ON_BOOT_2, "-Dtest=InputTest", "surefire:test")
     _maven(_copy(ROOT / "examples/spring", "example"), "package")
     build_last_release()
+    install_release("0.8.0")
     starter = re.findall("<version>(.+)</version>", (ROOT / "java/pom.xml").read_text())[0]
     for name, properties in RELEASES.items():
         versions = [f"-D{each}" for each in (*properties.split(), f"starter={starter}")]

@@ -1,6 +1,6 @@
 """Build the stock applications in .compat/stock/. Arguments select some of them by name.
 
-Run install.py and install_spring.py first, which install Nacos's clients and the starter.
+Run install.py and install_spring.py first, which install Nacos's clients and the starters.
 """
 
 from __future__ import annotations
@@ -26,6 +26,8 @@ _SPRING = {
     "full2": (f"-Pstarter {_BOOT_2} -Dstarter={_STARTER}", "common guarded"),
     "full3": (f"-Pstarter {_BOOT_3} -Dstarter={_STARTER}", "common guarded"),
     "full4": (f"-Pstarter {_BOOT_4} -Dstarter={_STARTER}", "common guarded"),
+    "starter070": (f"-Palibaba,starter {_BOOT_3} -Dstarter=0.7.0", "common dubbo"),
+    "full080": (f"-Pstarter {_BOOT_3} -Dstarter=0.8.0", "common guarded"),
     "front": (f"-Pstarter {_BOOT_3} -Dstarter={_STARTER}", "common front"),
     "eureka": (f"-Peureka {_BOOT_4}", "common"),
     "consul": (f"-Pconsul {_BOOT_4}", "common"),

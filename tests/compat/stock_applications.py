@@ -105,6 +105,9 @@ ALL = (
     Application("full2", "reference/client-faults", "full"),
     Application("full3", "reference/client-faults", "full"),
     Application("full4", "reference/client-faults", "full"),
+    # The released starters. That of 0.7.0 has neither imports nor the mode `full`.
+    Application("starter070", "nacos", "alibaba starter", "shop"),
+    Application("full080", "reference/client-faults", "full"),
 )
 
 

@@ -42,7 +42,7 @@ _OUTAGES = "lost_majority all_restart restore"
 _FAULTS = f"killed paused cut_off full_disk large_packets {_OUTAGES}"
 ADMITTED = (
     # Seata fails a transaction whose node or shard is unavailable.
-    ("alibaba boot2 starter", _FAULTS, "transactions"),
+    ("alibaba boot2 starter starter070", _FAULTS, "transactions"),
     # This release's health check reports the state of its connection.
     ("boot2", _FAULTS, "down"),
     # Curator deletes its instance and creates it again after every reconnection.
