@@ -1,0 +1,110 @@
+"""A TCP load balancer that also records the plain HTTP exchanges that pass through it."""
+
+from __future__ import annotations
+
+import json
+import re
+import socket
+import threading
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass
+from io import BufferedIOBase
+from itertools import count
+from socketserver import StreamRequestHandler, ThreadingTCPServer
+from typing import Any
+
+
+@dataclass
+class Exchange:
+    """One request, and its response once that has come."""
+
+    connection: int
+    target: int
+    method: str
+    url: str
+    request: Any
+    status: int = 0
+    response: Any = None
+
+    @property
+    def route(self) -> str:
+        """The last part of the path."""
+        return self.url.partition("?")[0].rpartition("/")[2]
+
+
+def _read_message(source: BufferedIOBase) -> tuple[bytes, bytes]:
+    """Return the head and the body of a message. Raises EOFError if the peer has closed."""
+    head = b""
+    while not head.endswith(b"\r\n\r\n"):
+        if not (line := source.readline()):
+            raise EOFError
+        head += line
+    assert b"transfer-encoding" not in head.lower(), "the starter's messages have a length"
+    length = re.search(rb"(?im)^content-length: *(\d+)", head)
+    return head, source.read(int(length[1]) if length else 0)
+
+
+class RecordingBalancer(ThreadingTCPServer):
+    """Gives each new connection to the first of `targets` that accepts it."""
+
+    def __init__(self, targets: Iterable[int]) -> None:
+        super().__init__(("127.0.0.1", 0), _Forwarder)
+        self.address = f"127.0.0.1:{self.server_address[1]}"
+        self.targets = list(targets)
+        self.exchanges: list[Exchange] = []
+        self.connections: dict[int, tuple[socket.socket, socket.socket]] = {}
+        """The sockets to the client and to the node of each open connection, by its number."""
+        self.numbers = count(1)
+
+    def of(self, route: str) -> list[Exchange]:
+        """Return the exchanges whose path ends with `route`."""
+        return [each for each in [*self.exchanges] if each.route == route]
+
+
+class _Forwarder(StreamRequestHandler):
+    server: RecordingBalancer
+
+    def handle(self) -> None:
+        for target in self.server.targets:
+            try:
+                node = socket.create_connection(("127.0.0.1", target))
+            except ConnectionRefusedError:
+                continue
+            number = next(self.server.numbers)
+            self.server.connections[number] = self.connection, node
+            # Either side may be killed, and closing passes that on.
+            with node, node.makefile("rb") as responses, suppress(EOFError, OSError):
+                while True:
+                    self._forward(number, target, node, responses)
+            del self.server.connections[number]
+            return
+
+    def _forward(
+        self, number: int, target: int, node: socket.socket, responses: BufferedIOBase
+    ) -> None:
+        head, body = _read_message(self.rfile)
+        method, url = head.decode().split()[:2]
+        exchange = Exchange(number, target, method, url, json.loads(body or "null"))
+        self.server.exchanges.append(exchange)
+        node.sendall(head + body)
+        head, body = _read_message(responses)
+        exchange.response = json.loads(body or "null")
+        exchange.status = int(head.split()[1])
+        self.wfile.write(head + body)
+
+
+@contextmanager
+def recording(*targets: int) -> Iterator[RecordingBalancer]:
+    with RecordingBalancer(targets) as balancer:
+        thread = threading.Thread(target=balancer.serve_forever)
+        thread.start()
+        try:
+            yield balancer
+        finally:
+            balancer.shutdown()
+            thread.join()
+            for pair in [*balancer.connections.values()]:
+                for each in pair:
+                    with suppress(OSError):
+                        each.shutdown(socket.SHUT_RDWR)

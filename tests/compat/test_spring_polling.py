@@ -1,0 +1,299 @@
+"""The starter's one poll in real applications: at rest, at full and old nodes, and in moves."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import secrets
+import threading
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from functools import partial
+from pathlib import Path
+
+import httpx
+import pytest
+from install_spring import ARCHIVES
+from recording_balancer import RecordingBalancer, recording
+from spring_programs import START_S, Program, SpringSite, needs_spring, spring_site
+from support.archives import extract
+from support.clusters import Cluster, is_whole
+from support.ports import free_port
+from support.proxies import get
+from support.waiting import wait_until
+
+from ssgovern import blocking
+
+pytestmark = [needs_spring, pytest.mark.timeout(900)]
+
+_IMPORT = "spring.config.import=ssgovern:cart.yaml"
+_FOLLOWING = "api/v1/namespaces/default/following/default"
+
+
+@pytest.fixture
+def spring() -> Iterator[SpringSite]:
+    with spring_site() as found:
+        yield found
+
+
+@pytest.fixture
+def balancer(spring: SpringSite) -> Iterator[RecordingBalancer]:
+    with recording(spring.http_port) as found:
+        yield found
+
+
+def publish(spring: SpringSite, title: object, options: str = "--wait 120") -> str:
+    return spring.site.run(f"config publish - --as cart.yaml {options}", f"cart.title: {title}")
+
+
+def cart(spring: SpringSite, server: str, *settings: str, main: str = "Configured") -> Program:
+    named = "spring.application.name=cart", f"ssgovern.server={server}"
+    return spring.probe("boot3", main, *named, *settings)
+
+
+def title_of(program: Program) -> str:
+    return str(json.loads(get(program.port, "/beans")[1])["title"])
+
+
+def until_more(balancer: RecordingBalancer, route: str, count: int) -> None:
+    """Wait until this many further requests have arrived."""
+    wanted = len(balancer.of(route)) + count
+    wait_until(lambda: len(balancer.of(route)) >= wanted, lambda: balancer.exchanges[-9:], START_S)
+
+
+def until_at_rest(balancer: RecordingBalancer) -> None:
+    def rests() -> bool:
+        return ["state" in each.request for each in balancer.of("all")[-2:]] == [False, False]
+
+    wait_until(rests, lambda: balancer.exchanges[-9:], START_S)
+
+
+@contextmanager
+def pollers(port: int, count: int) -> Iterator[None]:
+    """Keep small programs polling one node from the start of the block on. They never move."""
+
+    async def poll(http: httpx.AsyncClient) -> None:
+        program, serial, applied = secrets.token_hex(8), 0, ""
+        while not stop.is_set():
+            serial += 1
+            services = {"name": "small", "services": [{"service": "stock", "applied": applied}]}
+            body = {"id": program, "serial": serial, "state": {"services": services}}
+            response = await http.post(f"{_FOLLOWING}/all?wait=2s", json=body)
+            if response.status_code == 503:
+                await asyncio.sleep(0.5)
+                continue
+            served.add(program)
+            applied = next((each["tag"] for each in response.json()["services"]), applied)
+        await http.post(
+            f"{_FOLLOWING}/all", json={"id": program, "serial": serial + 1, "state": {}}
+        )
+
+    async def run() -> None:
+        url, limits = f"http://127.0.0.1:{port}", httpx.Limits(max_connections=None)
+        async with (
+            httpx.AsyncClient(base_url=url, limits=limits, timeout=START_S) as http,
+            asyncio.TaskGroup() as tasks,
+        ):
+            for _ in range(count):
+                tasks.create_task(poll(http))
+
+    stop, served = threading.Event(), set[str]()
+    thread = threading.Thread(target=lambda: asyncio.run(run()))
+    thread.start()
+    try:
+        wait_until(lambda: len(served) == count, lambda: len(served), START_S)
+        yield
+    finally:
+        stop.set()
+        thread.join()
+
+
+def test_at_rest_there_is_one_connection_and_one_request(
+    spring: SpringSite, balancer: RecordingBalancer
+) -> None:
+    """That request keeps the lease for longer than its ttl, and brings items and lists."""
+    publish(spring, "basket", "")
+    spring.python("stock")
+    program = cart(spring, balancer.address, _IMPORT, main="Clients").registered()
+    assert get(program.port, "/template/stock")[0] == 200
+    until_at_rest(balancer)
+    before = len(balancer.exchanges)
+    until_more(balancer, "all", 4)
+    rest = balancer.exchanges[before:]
+    assert {(each.route, each.connection, *each.request) for each in rest} == {
+        ("all", rest[0].connection, "id", "serial")
+    }
+    assert [*balancer.connections] == [rest[0].connection]
+    assert len(spring.instances("cart")) == 1
+    assert "1 program has it" in publish(spring, "trolley")
+    assert [each.request["id"] for each in balancer.of("items")] == [rest[0].request["id"]]
+    assert "WARN" not in "".join(e for e in program.stop().splitlines() if ".nodes." in e)
+    assert balancer.of("all")[-1].request["state"].keys() == {"last_node"}
+
+
+def test_a_slow_refresh_delays_neither_the_lease_nor_a_list(
+    spring: SpringSite, balancer: RecordingBalancer
+) -> None:
+    """While a bean blocks the refresh, the poll renews the lease and confirms a new rule."""
+    publish(spring, "basket", "")
+    program = cart(spring, balancer.address, _IMPORT, "ssgovern.ttl=6s").registered()
+    (gate := spring.site.path / "gate").touch()
+    publish(spring, gate, "")
+    until_more(balancer, "all", 5)
+    lane = "{kind: lane, name: gray, enter: [{at: cart, match: {headers: {x-user: qa}}}]}"
+    assert "enforced by cart" in spring.site.apply(lane, options="--wait")
+    states = [each.request["state"] for each in balancer.of("all") if "state" in each.request]
+    assert states[-1]["items"]["applying"]
+    assert balancer.of("all")[-2].response["lease_age_ms"] is not None
+    assert len(spring.instances("cart")) == 1
+    assert program.said().count(": registered ") == 1
+    gate.unlink()
+    assert "1 program has it" in publish(spring, gate)
+    assert title_of(program) == str(gate)
+
+
+def test_a_large_list_arrives_as_its_changes(
+    spring: SpringSite, balancer: RecordingBalancer
+) -> None:
+    """The cache has the whole list, as `pollServices` sends it."""
+    with blocking.connect(spring.site.node.address, timeout=START_S) as registry:
+        for port in range(9000, 9200):
+            registry.register("stock", host="127.0.0.1", port=port)
+        folder = spring.site.path / "cache"
+        cached = f"ssgovern.cache-dir={folder}"
+        program = cart(spring, balancer.address, cached, main="Clients").registered()
+        assert get(program.port, "/discovery/stock")[1].endswith(" 200")
+        registry.update("stock", "127.0.0.1:9100", enabled=False, any_owner=True)
+        for port in (8999, 90):
+            registry.register("stock", host="127.0.0.1", port=port)
+        found = partial(get, program.port, "/discovery/stock")
+        wait_until(lambda: found()[1].endswith(" 201"), found, START_S)
+        until_at_rest(balancer)
+        features = balancer.of("all")[0].request["state"]["services"]["features"]
+        asked = {"id": "whole-list", "name": "test", "features": features}
+        asked["services"] = [{"service": "stock"}]
+        url = f"http://127.0.0.1:{spring.http_port}/{_FOLLOWING}?wait=30s"
+        (whole,) = httpx.post(url, json=asked, timeout=START_S).json()["services"]
+        files = (json.loads(each.read_text()) for each in folder.glob("*/*.json"))
+        (kept,) = (each for each in files if "service" in each and each["service"] == "stock")
+        assert kept == {name: whole[name] for name in whole.keys() - {"since", "removed"}}
+        responses = [each.response for each in balancer.of("all") if each.status]
+    sent = [each for one in responses for each in one["services"] if each["service"] == "stock"]
+    assert not sent[0].get("since")
+    assert len(sent[0]["instances"]) == 200
+    assert sum(len(each["instances"]) for each in sent[1:]) == 2
+    assert [name for each in sent[1:] for name in each["removed"]] == ["127.0.0.1:9100"]
+
+
+def test_a_full_node_holds_back_only_a_start_without_a_cache(
+    spring: SpringSite, balancer: RecordingBalancer
+) -> None:
+    """It registers once there is room. Refused again, it keeps its lease and its lists."""
+    spring.python("stock")
+    spring.restart_node("--limits-polling-programs-max", "4")
+    with pollers(spring.http_port, 4):
+        program = cart(spring, balancer.address, "ssgovern.ttl=6s", main="Clients")
+        wait_until(lambda: "limits.polling_programs_max" in program.said(), program.said, START_S)
+        wait_until(lambda: "registers once" in program.said(), program.said, START_S)
+        until_more(balancer, "all", 2)
+        assert {each.status for each in balancer.exchanges[:-1]} == {503}
+        assert not spring.instances("cart")
+    program.registered()
+    assert get(program.port, "/template/stock")[0] == 200
+
+    balancer.targets = []
+    spring.restart_node("--limits-polling-programs-max", "4")
+    with pollers(spring.http_port, 4):
+        balancer.targets = [spring.http_port]
+        until_more(balancer, "all", 2)
+        until_more(balancer, "lease", 4)
+        assert balancer.of("all")[-2].status == 503
+        assert len(spring.instances("cart")) == 1
+        assert get(program.port, "/template/stock")[0] == 200
+
+
+def test_a_node_of_0_8_0_gets_three_requests_until_its_upgrade(
+    spring: SpringSite, balancer: RecordingBalancer, tmp_path: Path
+) -> None:
+    """Before and after the upgrade, items arrive and the instance stays."""
+    extract(ARCHIVES["0.8.0"], tmp_path)
+    node = spring.site.node
+    node.kill()
+    node.data_dir, node.launcher = tmp_path / "node", ("env", f"PYTHONPATH={tmp_path}/src")
+    spring.restart_node()
+    publish(spring, "basket", "")
+    program = cart(spring, balancer.address, _IMPORT).registered()
+    until_more(balancer, "lease", 1)
+    before = len(balancer.exchanges)
+    until_more(balancer, "lease", 2)
+    assert {each.status for each in balancer.of("all")} == {404}
+    routes = {each.route for each in balancer.exchanges[before:]}
+    assert routes - {"all"} == {"default", "items", "lease"}
+    assert "1 program has it" in publish(spring, "trolley")
+    assert title_of(program) == "trolley"
+
+    node.launcher = ()
+    spring.restart_node()
+    until_at_rest(balancer)
+    before = len(balancer.exchanges)
+    assert "1 program has it" in publish(spring, "crate")
+    until_more(balancer, "all", 3)
+    assert {each.route for each in balancer.exchanges[before:]} == {"all"}
+    assert title_of(program) == "crate"
+    assert len(spring.instances("cart")) == 1
+
+
+@contextmanager
+def three_nodes(spring: SpringSite, root: Path) -> Iterator[tuple[Cluster, dict[int, int]]]:
+    """Start a cluster in place of the site's node; also return its HTTP ports."""
+    spring.site.node.kill()
+    cluster, ports = Cluster(root, 3), {number: free_port() for number in (1, 2, 3)}
+    for number, node in cluster.nodes.items():
+        node.arguments += ("--http-port", str(ports[number]))
+    spring.site.env["SS_GOVERN_SERVER"] = ",".join(cluster.addresses)
+    with ExitStack() as stack:
+        stack.callback(cluster.kill)
+        cluster.start()
+        registry = stack.enter_context(blocking.connect(cluster.addresses, timeout=START_S))
+        wait_until(lambda: is_whole(3)(registry.cluster_status()), seconds=START_S)
+        yield cluster, ports
+
+
+def test_an_application_moves_to_a_returned_node(spring: SpringSite, tmp_path: Path) -> None:
+    """Behind a balancer with one address. It stays registered, and publishers count it once."""
+    with three_nodes(spring, tmp_path) as (cluster, ports), recording(ports[1]) as balancer:
+        publish(spring, "basket", "")
+        cluster.nodes[3].kill()
+        program = cart(spring, balancer.address, _IMPORT, "ssgovern.mode=full").registered()
+        with pollers(ports[1], 60):
+            cluster.nodes[3].start()
+            until_at_rest(balancer)
+            balancer.targets = [ports[3], ports[1]]
+
+            def has_moved() -> bool:
+                return any(each.target == ports[3] and each.status for each in balancer.of("all"))
+
+            wait_until(has_moved, cluster.nodes[1].said, START_S)
+        until_at_rest(balancer)
+        polls = balancer.of("all")
+        first = next(at for at, each in enumerate(polls) if each.target == ports[3])
+        assert polls[first - 1].response["move"]
+        assert polls[first].request["state"]["last_node"] == 1
+        assert {each.target for each in polls[first:]} == {ports[3]}
+        assert "1 program has it" in publish(spring, "trolley")
+        assert program.said().count(": registered ") == 1
+        assert "cannot follow" not in program.said()
+
+
+def test_applications_use_every_address_of_a_name(spring: SpringSite, tmp_path: Path) -> None:
+    """The name's first address is dead, and later its second one too."""
+    hosts = tmp_path / "hosts"
+    hosts.write_text("".join(f"127.0.0.{last} nodes.test\n" for last in (2, 3, 4)))
+    spring.site.env["JAVA_TOOL_OPTIONS"] = f"-Djdk.net.hosts.file={hosts}"
+    url = f"http://nodes.test:{spring.http_port}"
+    spring.restart_node("--http-host", "127.0.0.3", "--http-public-url", url)
+    publish(spring, "basket", "")
+    program = cart(spring, url, _IMPORT).registered()
+    spring.restart_node("--http-host", "127.0.0.4", "--http-public-url", url)
+    publish(spring, "trolley", "")
+    wait_until(lambda: title_of(program) == "trolley", program.said, START_S)
