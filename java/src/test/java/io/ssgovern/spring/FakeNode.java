@@ -13,6 +13,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Queue;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.CopyOnWriteArrayList;
@@ -55,6 +56,9 @@ public final class FakeNode implements AutoCloseable {
 
   /** Members for the next responses to polls at rest, one map for each response. */
   public final Queue<Map<String, Object>> script = new ConcurrentLinkedQueue<>();
+
+  /** A scripted response leaves only once this is done. */
+  public volatile CompletableFuture<Void> release = CompletableFuture.completedFuture(null);
 
   /** The last state of {@code pollAll}. */
   public volatile Json state = new Json(null);
@@ -151,6 +155,9 @@ public final class FakeNode implements AutoCloseable {
         "all".equals(route)
             ? polledAll(body)
             : Json.object("services", changedServices(body), "items", changedItems(body));
+    if (answer.remove("scripted") != null) {
+      release.join();
+    }
     LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(10));
     return answer;
   }
@@ -169,6 +176,7 @@ public final class FakeNode implements AutoCloseable {
     answer.put("lease_age_ms", renews && !state.get("lease").isNull() ? 0 : null);
     if (isAtRest && !script.isEmpty()) {
       answer.putAll(script.remove());
+      answer.put("scripted", true);
     }
     return answer;
   }

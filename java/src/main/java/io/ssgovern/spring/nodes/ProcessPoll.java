@@ -33,6 +33,9 @@ final class ProcessPoll extends LongPoll {
 
   final Lease lease;
 
+  /** When to leave the old routes, while they are in use. */
+  volatile long retryAtNs;
+
   private final Follower follower;
   private final Nodes nodes;
   private final String path;
@@ -48,7 +51,6 @@ final class ProcessPoll extends LongPoll {
   private Address polled;
   private volatile long lastNode;
   private volatile boolean usesOldRoutes;
-  private long retryAtNs;
   private volatile long nextRepollNs = System.nanoTime();
 
   ProcessPoll(Follower follower, Nodes nodes, SsGovernProperties settings, PolledItems imported) {

@@ -81,6 +81,18 @@ class PollTest extends Fixture {
   }
 
   @Test
+  void responseToSupersededPollIsIgnored() throws InterruptedException {
+    startRegistered("1h");
+    node.release = new CompletableFuture<>();
+    node.script.add(Json.object("lease_lost", true));
+    waitUntil(node.script::isEmpty);
+    follower().follow("orders").ready.join();
+    node.release.complete(null);
+    node.awaitPolls("all", 5);
+    assertEquals(1, sent(REGISTRATION).size());
+  }
+
+  @Test
   void closingApplicationLeaves() throws InterruptedException {
     startRegistered("1h");
     context.close();
@@ -230,6 +242,15 @@ class PollTest extends Fixture {
     failures.put("POST default", 502);
     failures.remove("POST all");
     waitUntil(() -> !node.state.get("lease").isNull());
+  }
+
+  @Test
+  void newRouteIsTriedAgainWithoutAnyFailure() throws InterruptedException {
+    failures.put("POST all", 403);
+    start();
+    failures.clear();
+    follower().poll.retryAtNs = System.nanoTime();
+    waitUntil(() -> !node.state.isNull());
   }
 
   @Test
