@@ -145,6 +145,10 @@ public final class FakeNode implements AutoCloseable {
       answer = Json.object("type", "urn:ss-govern:error:overloaded", "detail", "no room");
     }
     byte[] bytes = Json.write(answer).getBytes(StandardCharsets.UTF_8);
+    if ("close".equals(exchange.getRequestHeaders().getFirst("connection"))) {
+      // A real node confirms this. Otherwise the client keeps the closed connection for later.
+      exchange.getResponseHeaders().set("connection", "close");
+    }
     exchange.sendResponseHeaders(status, bytes.length);
     exchange.getResponseBody().write(bytes);
     exchange.close();
