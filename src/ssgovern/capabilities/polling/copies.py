@@ -1,4 +1,4 @@
-"""The node's one copy of each service and item that its polling programs follow (ADR 93).
+"""The node's one copy of each service and item that its polling programs follow (ADR 99).
 
 It creates the copies, spreads them over the node's relay clients, ends the unused ones, and answers
 waits and listings for their subscribers. Callers check access rights.

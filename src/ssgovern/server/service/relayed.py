@@ -1,4 +1,4 @@
-"""Subscribers that a node serves from its own copies of topics, such as polling programs (ADR 93).
+"""Subscribers that a node serves from its own copies of topics, such as polling programs (ADR 99).
 
 The node follows each topic once, through a client of its own: its *relay*. The holder of the topic
 neither lists a relay nor waits for it. Instead, each node answers for the subscribers of its relay,
