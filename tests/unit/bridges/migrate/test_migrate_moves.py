@@ -184,7 +184,7 @@ def test_no_instance_leaves_our_lists_in_any_switch(pause_s: float) -> None:
         assert world.missed["nacos"] <= (set() if world.is_at_nacos else cut)
         assert not world.missed["ours"]
         assert not world.planner.undone
-        assert not world.planner.switches.way_back.remaining_s
+        assert not world.planner.switches.remaining_s
         assert world.originals("nacos" if world.is_at_nacos else "ours") == ports
     world.run(HOLD_S)
     assert (world.serving("nacos"), world.serving("ours")) == (ports, ports)
@@ -297,9 +297,33 @@ def test_an_instance_that_came_while_no_bridge_ran_stays_disabled() -> None:
     old = replace(new, instance=replace(new.instance, enabled=False, weight=300.0))
     moves = SwitchTracker(HOLD_S, KEEP_S)
     moves.on_listed([], [new, as_placed(copy_of(old, "nacos/n"))], 0.0)
-    assert list(moves.pending.values()) == [
+    assert list(moves.updates(to_nacos=False).values()) == [
         CarryChanges(is_to_nacos=False, arrived=new, wanted=old)
     ]
+
+
+def test_only_the_answer_to_the_newest_write_ends_it() -> None:
+    """A late answer to an earlier write for the same address must not cancel the newer one."""
+    new = Client(8000, CONNECTION, 0).listed(in_nacos=False)
+    old = replace(new, instance=replace(new.instance, enabled=False))
+    moves = SwitchTracker(HOLD_S, KEEP_S)
+    moves.on_listed([], [new, as_placed(copy_of(old, "nacos/n"))], 0.0)
+    [(key, due)] = moves.updates(to_nacos=False).items()
+    moves.on_updated(key, HandOver(old))
+    assert moves.updates(to_nacos=False) == {key: due}
+    moves.on_updated(key, due)
+    assert not moves.updates(to_nacos=False)
+
+
+def test_the_state_of_an_instance_ends_after_its_move() -> None:
+    """Otherwise a bridge would grow with every address that it has ever seen."""
+    world = mixed_fleet()
+    for _ in range(2):
+        world.switch()
+        world.run(10)
+        assert world.planner.switches._states
+        world.run(300)
+        assert not world.planner.switches._states
 
 
 def failing_way_back(fault: str, *, after_s: float = 0) -> World:
@@ -318,12 +342,12 @@ def failing_way_back(fault: str, *, after_s: float = 0) -> World:
 def test_a_failing_way_back_never_empties_our_side(fault: str, after_s: float) -> None:
     """Regression: both sides lost almost all instances. Switching forward recovers everything."""
     world = failing_way_back(fault, after_s=after_s)
-    ports, way_back = [each.port for each in world.clients], world.planner.switches.way_back
+    ports, switches = [each.port for each in world.clients], world.planner.switches
     world.run(250)
-    assert (len(way_back.stranded), way_back.remaining_s > 0) == (len(ports), True)
+    assert (len(switches.stranded), switches.remaining_s > 0) == (len(ports), True)
     world.switch()
     world.run(90)
-    assert (world.serving("ours"), way_back.stranded) == (ports, [])
+    assert (world.serving("ours"), switches.stranded) == (ports, [])
     world.nacos_fault = ""
     world.run(60)
     assert not world.missed["ours"]

@@ -183,8 +183,8 @@ class NacosMove:
             conflicts=_first_lines(conflicts),
             problems=_first_lines(reversed(texts.values())),
             left_behind=_first_lines(left),
-            stranded=len(planner.switches.way_back.stranded),
-            kept_ms=round(1000 * planner.switches.way_back.remaining_s),
+            stranded=len(planner.switches.stranded),
+            kept_ms=round(1000 * planner.switches.remaining_s),
             undone_count=len(planner.undone),
             undone=_first_lines(reversed(planner.undone)),
         )

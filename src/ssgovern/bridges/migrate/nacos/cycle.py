@@ -169,12 +169,12 @@ class NacosCycle:
                 "instances are changing sides, or many have vanished; the copies of those that"
                 " vanish now stay for the time of --hold"
             )
-        self._was_switching, way_back = is_switching, self.planner.switches.way_back
-        if way_back.remaining_s:
+        self._was_switching, switches = is_switching, self.planner.switches
+        if switches.remaining_s:
             self._progress.problem(
                 "stranded",
-                f"{len(way_back.stranded)} instances have left ss-govern and have not arrived at"
-                f" Nacos. They stay listed for another {way_back.remaining_s:.0f} s (--keep);"
+                f"{len(switches.stranded)} instances have left ss-govern and have not arrived at"
+                f" Nacos. They stay listed for another {switches.remaining_s:.0f} s (--keep);"
                 " switch the balancer forward to ss-govern again",
             )
         else:

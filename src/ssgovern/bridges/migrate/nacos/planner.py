@@ -74,7 +74,7 @@ class CyclePlanner:
         if self.resumes_way_back and has_ours:
             self.resumes_way_back = False
             originals = map(_original_of, self.inward.copies.values())
-            self.switches.way_back.expect([it for it in originals if it.instance.ephemeral], now_s)
+            self.switches.resume_way_back([it for it in originals if it.instance.ephemeral], now_s)
         # A new bridge may be in the middle of a switch, so it starts as after an outage.
         if self._is_new or not (has_nacos or lists.is_nacos_awaited):
             self.inward.hold_all(now_s)
@@ -98,17 +98,14 @@ class CyclePlanner:
         self, key: ServiceAddress, update: CarryChanges | HandOver, now_s: float
     ) -> None:
         """Record that a side has answered one of a plan's updates."""
-        if self.switches.pending.get(key) is update:
-            del self.switches.pending[key]
+        self.switches.on_updated(key, update)
         if isinstance(update, HandOver):
             self.outward.on_applied(RemoveCopy(update.original, has_moved=True), now_s)
 
     def _plan(self, changes: list[CopyChange], now_s: float, *, to_nacos: bool) -> SidePlan:
         if self.switches.is_switching(now_s) and sum(map(_is_double, changes)) > _DOUBLES_MAX:
             changes = [each for each in changes if not _is_double(each)]
-        updates = {
-            key: it for key, it in self.switches.pending.items() if it.is_to_nacos == to_nacos
-        }
+        updates = self.switches.updates(to_nacos=to_nacos)
         plan = SidePlan(updates, [])
         for each in sorted(changes, key=_urgency):
             why = each.why or self.switches.explain(each.copy.key, is_from_nacos=not to_nacos)

@@ -25,8 +25,9 @@ holds.
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Sequence
-from dataclasses import replace
+from collections import defaultdict
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
 from typing import NamedTuple
 
 from ssgovern.bridges.migrate.copies import ServiceAddress, is_portless
@@ -89,64 +90,87 @@ class _Timed(NamedTuple):
     since_s: float
 
 
+@dataclass(slots=True)
+class _AtSide:
+    """What has lately happened to an instance at one side."""
+
+    gone: _Timed | None = None
+    """Set while it lingers, as it was last seen."""
+    failed: _Timed | None = None
+    """Set if it has just become unhealthy, as it was before."""
+    arrived_s: float | None = None
+    carried: _Timed | None = None
+    """Set if it has arrived with an operator's changes, until this side lists those changes."""
+
+
+@dataclass(slots=True)
+class _InstanceState:
+    """Everything that is known of one instance, apart from the lists."""
+
+    nacos: _AtSide = field(default_factory=_AtSide)
+    ours: _AtSide = field(default_factory=_AtSide)
+    stand_in: _Timed | None = None
+    handed: _Timed | None = None
+    """Set if its copy was handed over, until it is known where its client is."""
+    pending: CarryChanges | HandOver | None = None
+    """The write to make before the mirrors' own."""
+
+    def at(self, side: _Side) -> _AtSide:
+        """Return the part for one side."""
+        return self.nacos if side.is_nacos else self.ours
+
+
+@dataclass(slots=True)
 class _Side:
-    """What is known of one side's originals."""
+    """The last list of one side."""
 
-    def __init__(self) -> None:
-        self.listed: Sequence[PlacedInstance] = ()
-        self.present: dict[ServiceAddress, PlacedInstance] = {}
-        self.listed_at_s = -math.inf
-        self.gone: dict[ServiceAddress, _Timed] = {}
-        """The instances that linger, as they were last seen."""
-        self.failed: dict[ServiceAddress, _Timed] = {}
-        """The instances that have just become unhealthy, as they were before."""
-        self.arrived: dict[ServiceAddress, float] = {}
-        """The instances that have moved here, each with the time of its arrival."""
-        self.carried: dict[ServiceAddress, _Timed] = {}
-        """The arrivals with an operator's changes, until this side lists those changes."""
-        self.left_at_s = -math.inf
-        """When instances last seemed to leave this side in a switch."""
+    is_nacos: bool
+    listed: Sequence[PlacedInstance] = ()
+    present: dict[ServiceAddress, PlacedInstance] = field(default_factory=dict)
+    """The originals in `listed`."""
+    listed_at_s: float = -math.inf
+    left_at_s: float = -math.inf
+    """When instances last seemed to leave this side in a switch."""
 
-    def on_listed(self, listed: Sequence[PlacedInstance], now_s: float) -> list[PlacedInstance]:
-        """Take a new list, and return the originals that are new or have become healthy."""
-        before, was_known = self.present, self.listed_at_s > -math.inf
-        self.listed, self.present, self.listed_at_s = listed, {}, now_s
-        for each in listed:
-            if not each.origin and not is_portless(each.instance):
-                first = self.present.setdefault(each.key, each)
-                if each.instance.healthy and not first.instance.healthy:
-                    self.present[each.key] = each
-        for key in before.keys() - self.present.keys():
-            self.gone[key] = _Timed(before[key], now_s)
-        new = []
-        for key, each in self.present.items():
-            if (was := before.get(key)) is each:
-                continue
-            self.gone.pop(key, None)
-            was_healthy = was is not None and was.instance.healthy
-            if each.instance.healthy:
-                self.failed.pop(key, None)
-                if was_known and not was_healthy and (was is None or not _is_persistent(each)):
-                    new.append(each)
-            elif was is not None and was_healthy:
-                self.failed[key] = _Timed(was, now_s)
-        return new
+
+_SETTLED = _InstanceState()
 
 
 class SwitchTracker:
     """Compares successive lists of both sides. All its state is soft."""
 
     def __init__(self, hold_s: float, keep_s: float, *, writes_nacos: bool = True) -> None:
-        self.way_back = WayBack(keep_s)
+        self._way_back = WayBack(keep_s)
         self._hold_s = hold_s
         self._writes_nacos = writes_nacos
-        self._nacos, self._ours = _Side(), _Side()
-        self._stand_ins: dict[ServiceAddress, _Timed] = {}
-        self._handed: dict[ServiceAddress, _Timed] = {}
-        """The copies that were handed over, until it is known where their clients are."""
+        self._nacos, self._ours = _Side(is_nacos=True), _Side(is_nacos=False)
+        self._states = defaultdict[ServiceAddress, _InstanceState](_InstanceState)
+        """Settled instances are left out, so that a quiet cycle has nothing to visit."""
         self._back_at_s = -math.inf
-        self.pending: dict[ServiceAddress, CarryChanges | HandOver] = {}
-        """The writes to make before the mirrors' own. The caller removes those that it has made."""
+
+    @property
+    def stranded(self) -> Sequence[PlacedInstance]:
+        """The instances that a failing switch back has left on neither side."""
+        return self._way_back.stranded
+
+    @property
+    def remaining_s(self) -> float:
+        """How much longer those are kept; 0 while they may simply be on their way."""
+        return self._way_back.remaining_s
+
+    def resume_way_back(self, clients: Sequence[PlacedInstance], now_s: float) -> None:
+        """Go on keeping the instances that an earlier bridge has found stranded."""
+        self._way_back.expect(clients, now_s)
+
+    def updates(self, *, to_nacos: bool) -> dict[ServiceAddress, CarryChanges | HandOver]:
+        """Return the writes that one side needs before those of its mirror."""
+        pending = ((key, state.pending) for key, state in self._states.items())
+        return {key: it for key, it in pending if it and it.is_to_nacos == to_nacos}
+
+    def on_updated(self, key: ServiceAddress, update: CarryChanges | HandOver) -> None:
+        """Record that a side has answered a write. A newer one for that address stays due."""
+        if (state := self._states.get(key)) and state.pending is update:
+            state.pending = None
 
     def is_switching(self, now_s: float) -> bool:
         """Whether instances have just moved, or many have vanished."""
@@ -155,15 +179,17 @@ class SwitchTracker:
     def explain(self, key: ServiceAddress, *, is_from_nacos: bool) -> str:
         """Say why an address is in the edited source of one side, or why it is not."""
         side, name = (self._nacos, "Nacos") if is_from_nacos else (self._ours, "ss-govern")
-        if key in self._stand_ins and (is_from_nacos or key not in side.present):
+        state = self._states.get(key, _SETTLED)
+        at = state.at(side)
+        if state.stand_in and (is_from_nacos or key not in side.present):
             return "clients are going back to Nacos, and its client is expected there"
-        if key in self._handed:
+        if state.handed:
             return "its copy in Nacos was handed over to its client's heartbeats"
-        if key in side.carried:
+        if at.carried:
             return f"it has moved to {name}, and keeps an operator's changes"
         if key in side.present:
-            return f"it has moved to {name}" if key in side.arrived else f"{name} lists it so"
-        if key in side.gone:
+            return f"{name} lists it so" if at.arrived_s is None else f"it has moved to {name}"
+        if at.gone:
             return f"it has just vanished from {name}, and may be moving"
         return f"{name} no longer lists it, and it has not returned or moved in time"
 
@@ -179,25 +205,60 @@ class SwitchTracker:
         `lost` are the connections that a balancer seems to have cut. Without a list of Nacos, its
         source has only the stand-ins.
         """
-        new_there = [] if nacos is None else self._nacos.on_listed(nacos, now_s)
+        new_there = [] if nacos is None else self._read(self._nacos, nacos, now_s)
         is_first = self._ours.listed_at_s == -math.inf
-        new_here = [] if ours is None else self._ours.on_listed(ours, now_s)
+        new_here = [] if ours is None else self._read(self._ours, ours, now_s)
         if is_first:
             new_here = self._arrived_unseen()
         for each in new_there:
-            handed = self._handed.get(each.key)
+            handed = self._states.get(each.key, _SETTLED).handed
             # A copy that was handed over as healthy shows up whether or not its client is there.
             if handed is None or not handed.instance.instance.healthy:
                 self._on_arrived(each, self._nacos, self._ours, now_s)
         for each in new_here:
             self._on_arrived(each, self._ours, self._nacos, now_s)
-        self._expire(now_s)
+        for key, state in self._states.items():
+            self._expire(key, state, now_s)
         for side, other in ((self._nacos, self._ours), (self._ours, self._nacos)):
             self._release_lingering(side, other, now_s)
         self._follow_way_back(lost, now_s)
+        self._end_hand_overs(now_s)
         self._keep_stranded(lost, now_s)
-        stand_ins = MirrorLists([each.instance for each in self._stand_ins.values()], [])
+        for key in [key for key, state in self._states.items() if state == _SETTLED]:
+            del self._states[key]
+        kept = (state.stand_in for state in self._states.values() if state.stand_in)
+        stand_ins = MirrorLists([it.instance for it in kept], [])
         return stand_ins if nacos is None else self._lists_of_nacos(), self._lists_of_ours()
+
+    def _read(
+        self, side: _Side, listed: Sequence[PlacedInstance], now_s: float
+    ) -> list[PlacedInstance]:
+        """Store a new list, and return the originals that are new or have become healthy."""
+        before, was_known = side.present, side.listed_at_s > -math.inf
+        side.listed, side.present, side.listed_at_s = listed, {}, now_s
+        for each in listed:
+            if not each.origin and not is_portless(each.instance):
+                first = side.present.setdefault(each.key, each)
+                if each.instance.healthy and not first.instance.healthy:
+                    side.present[each.key] = each
+        for key in before.keys() - side.present.keys():
+            self._states[key].at(side).gone = _Timed(before[key], now_s)
+        new = []
+        for key, each in side.present.items():
+            if (was := before.get(key)) is each:
+                continue
+            is_healthy, was_healthy = each.instance.healthy, was and was.instance.healthy
+            if state := self._states.get(key):
+                at = state.at(side)
+                at.gone, at.failed = None, None if is_healthy else at.failed
+            if was and was_healthy and not is_healthy:
+                self._states[key].at(side).failed = _Timed(was, now_s)
+            elif is_healthy and was_known and not (was_healthy or (was and _is_persistent(each))):
+                new.append(each)
+        return new
+
+    def _at(self, side: _Side) -> Iterator[tuple[ServiceAddress, _AtSide]]:
+        return ((key, state.at(side)) for key, state in self._states.items())
 
     def _arrived_unseen(self) -> list[PlacedInstance]:
         """Find the instances that came while no bridge ran: each is still beside its copy."""
@@ -205,15 +266,15 @@ class SwitchTracker:
         for each in self._ours.listed:
             new = self._ours.present.get(each.key)
             if new and each.origin.startswith("nacos/") and each.key not in self._nacos.present:
-                self._nacos.gone[each.key] = _Timed(each, -math.inf)
+                self._states[each.key].nacos.gone = _Timed(each, -math.inf)
                 arrived.append(new)
         return arrived
 
     def _on_arrived(self, new: PlacedInstance, side: _Side, other: _Side, now_s: float) -> None:
-        key = new.key
-        for each in (self._handed, self.pending, other.arrived):
-            each.pop(key, None)
-        before = other.gone.pop(key, self._stand_ins.pop(key, None))
+        key, state = new.key, self._states[new.key]
+        here, there = state.at(side), state.at(other)
+        before = there.gone or state.stand_in
+        state.stand_in = state.handed = state.pending = there.gone = there.arrived_s = None
         if key in other.present:
             before = _Timed(other.present[key], now_s)
         if before is None or Lifespan.OTHER in (new.lifespan, before.instance.lifespan):
@@ -221,47 +282,47 @@ class SwitchTracker:
             return
         old = before.instance.instance
         if old.healthy and not _is_persistent(new):
-            side.arrived[key], other.left_at_s = now_s, now_s
+            here.arrived_s = other.left_at_s = now_s
         # After a longer absence, other metadata may be that of a restarted program.
         is_same_process = old.healthy and now_s - before.since_s < _EVIDENCE_S
         metadata = {**new.instance.metadata, **(old.metadata if is_same_process else {})}
         wanted = replace(new.instance, enabled=old.enabled, weight=old.weight, metadata=metadata)
-        is_to_nacos = side is self._nacos
-        if wanted != new.instance and (self._writes_nacos or not is_to_nacos):
+        if wanted != new.instance and (self._writes_nacos or not side.is_nacos):
             changed = replace(new, instance=wanted)
-            self.pending[key] = CarryChanges(is_to_nacos, new, changed)
-            side.carried[key] = _Timed(changed, now_s)
+            state.pending = CarryChanges(side.is_nacos, new, changed)
+            here.carried = _Timed(changed, now_s)
 
-    def _expire(self, now_s: float) -> None:
-        for side in (self._nacos, self._ours):
-            side.arrived = {k: at for k, at in side.arrived.items() if now_s - at < self._hold_s}
-            side.failed = _younger(side.failed, now_s - _EVIDENCE_S)
-            side.carried = {
-                key: _Timed(each, now_s if key in self.pending else since_s)
-                for key, (each, since_s) in side.carried.items()
-                if key in side.present and now_s - since_s < _LAG_S
-            }
-        self._stand_ins = {
-            key: it
-            for key, it in self._stand_ins.items()
-            if now_s < self._held_until_s(self._ours, it)
-        }
-        for key, write in list(self.pending.items()):
-            if isinstance(write, HandOver):
-                is_wanted = key in self._handed
-            else:
-                is_wanted = key in (self._nacos if write.is_to_nacos else self._ours).present
-            if not is_wanted:
-                del self.pending[key]
+    def _expire(self, key: ServiceAddress, state: _InstanceState, now_s: float) -> None:
+        for side, at in ((self._nacos, state.nacos), (self._ours, state.ours)):
+            if at.arrived_s is not None and now_s - at.arrived_s >= self._hold_s:
+                at.arrived_s = None
+            if at.failed and at.failed.since_s <= now_s - _EVIDENCE_S:
+                at.failed = None
+            if at.carried and (key not in side.present or now_s - at.carried.since_s >= _LAG_S):
+                at.carried = None
+            elif at.carried and state.pending:
+                at.carried = at.carried._replace(since_s=now_s)
+        if state.stand_in and now_s >= self._held_until_s(self._ours, state.stand_in):
+            state.stand_in = None
+        if isinstance(state.pending, CarryChanges):
+            is_wanted = key in (self._nacos if state.pending.is_to_nacos else self._ours).present
+        else:
+            is_wanted = state.handed is not None
+        state.pending = state.pending if is_wanted else None
 
     def _release_lingering(self, side: _Side, other: _Side, now_s: float) -> None:
-        for key in side.gone.keys() & other.present.keys():
-            del side.gone[key]
-        lost = [each for each, since_s in side.gone.values() if now_s - since_s < LINGER_S]
+        lost = []
+        for key, at in self._at(side):
+            if key in other.present:
+                at.gone = None
+            elif at.gone and now_s - at.gone.since_s < LINGER_S:
+                lost.append(at.gone.instance)
         present = count_processes(side.present.values()) if lost else 0
         if _is_several(lost) and count_processes(lost) >= _SWITCH_SHARE * present:
             side.left_at_s = now_s
-        side.gone = {key: it for key, it in side.gone.items() if now_s < self._end_s(side, it)}
+        for _, at in self._at(side):
+            if at.gone and now_s >= self._end_s(side, at.gone):
+                at.gone = None
 
     def _end_s(self, side: _Side, gone: _Timed) -> float:
         is_in_switch = gone.since_s < side.left_at_s + _EVIDENCE_S
@@ -276,11 +337,13 @@ class SwitchTracker:
 
     def _follow_way_back(self, lost: Collection[str], now_s: float) -> None:
         ours, nacos = self._ours, self._nacos
-        failed = [it for it, _ in ours.failed.values() if it.lifespan is Lifespan.HEARTBEATS]
-        moved = {key[1:] for key, at in nacos.arrived.items() if now_s - at < _EVIDENCE_S}
+        before = {key: at.failed.instance for key, at in self._at(ours) if at.failed}
+        failed = [it for it in before.values() if it.lifespan is Lifespan.HEARTBEATS]
+        arrivals = ((key, at.arrived_s) for key, at in self._at(nacos) if at.arrived_s is not None)
+        moved = {key[1:] for key, at_s in arrivals if now_s - at_s < _EVIDENCE_S}
         if (moved or failed or lost) and now_s - self._back_at_s > _EVIDENCE_S:
             clients = [
-                ours.failed[key].instance if key in ours.failed else each
+                before.get(key, each)
                 for key, each in ours.present.items()
                 if each.lifespan in (Lifespan.CONNECTION, Lifespan.HEARTBEATS)
             ]
@@ -297,19 +360,22 @@ class SwitchTracker:
             if each.key in ours.present:
                 # It has probably crashed. If it has moved, its next heartbeat makes it healthy.
                 self._hand_over([ours.present[each.key]], now_s)
-        marked = {each.key for each in nacos.listed if each.origin} if self._handed else set()
-        for key, (original, since_s) in list(self._handed.items()):
+
+    def _end_hand_overs(self, now_s: float) -> None:
+        ours, nacos = self._ours, self._nacos
+        handed = [(key, state, state.handed) for key, state in self._states.items() if state.handed]
+        marked = {each.key for each in nacos.listed if each.origin} if handed else set()
+        for key, state, (original, since_s) in handed:
             is_unlisted = key in marked and now_s - since_s < _HOLDS_MAX * self._hold_s
             here, there = ours.present.get(key), nacos.present.get(key)
             is_missed = there is not None and not there.instance.healthy
             is_overdue = now_s - since_s > original.silence_s + _LAG_S
             if here is not None and here.instance.healthy and (is_missed or is_overdue):
                 # The client has stayed with us, so a copy takes the place again.
-                ours.arrived[key] = now_s
+                state.ours.arrived_s = now_s
             elif is_unlisted or now_s - since_s <= original.silence_s + _SWEEP_S:
                 continue
-            del self._handed[key]
-            self._stand_ins.pop(key, None)
+            state.handed = state.stand_in = None
 
     def _keep_stranded(self, lost: Collection[str], now_s: float) -> None:
         def is_here(key: ServiceAddress) -> bool:
@@ -319,33 +385,37 @@ class SwitchTracker:
         def is_there(key: ServiceAddress) -> bool:
             it = self._nacos.present.get(key)
             is_fresh = now_s - self._nacos.listed_at_s < _EVIDENCE_S
-            return is_fresh and it is not None and it.instance.healthy and key not in self._handed
+            is_handed = self._states.get(key, _SETTLED).handed is not None
+            return is_fresh and it is not None and it.instance.healthy and not is_handed
 
-        for each in self.way_back.find_stranded(is_here, is_there, now_s):
-            self._stand_ins[each.key] = _Timed(each, now_s)
+        for each in self._way_back.find_stranded(is_here, is_there, now_s):
+            self._states[each.key].stand_in = _Timed(each, now_s)
 
     def _expect_in_nacos(self, clients: Sequence[PlacedInstance], now_s: float) -> None:
-        self.way_back.expect([each for each in clients if each.instance.healthy], now_s)
+        self._way_back.expect([each for each in clients if each.instance.healthy], now_s)
         self._back_at_s = now_s
         expected = [
             it for it in clients if it.instance.healthy and it.key not in self._nacos.present
         ]
-        self._stand_ins |= {each.key: _Timed(each, now_s) for each in expected}
+        for each in expected:
+            self._states[each.key].stand_in = _Timed(each, now_s)
         self._hand_over([it for it in expected if it.lifespan is Lifespan.HEARTBEATS], now_s)
 
     def _hand_over(self, originals: Iterable[PlacedInstance], now_s: float) -> None:
         for each in originals if self._writes_nacos else ():
-            if each.key not in self._handed and each.key not in self._nacos.present:
-                self._handed[each.key] = _Timed(each, now_s)
-                self.pending[each.key] = HandOver(each)
+            state = self._states[each.key]
+            if state.handed is None and each.key not in self._nacos.present:
+                state.handed, state.pending = _Timed(each, now_s), HandOver(each)
 
     def _lists_of_nacos(self) -> MirrorLists:
         nacos, ours = self._nacos, self._ours
-        source = {key: it.instance for key, it in nacos.gone.items()} | nacos.present
-        for key in self._handed:
-            source.pop(key, None)
-        for each in (nacos.carried, self._stand_ins):
-            source |= {key: it.instance for key, it in each.items()}
+        source = {key: at.gone.instance for key, at in self._at(nacos) if at.gone} | nacos.present
+        for key, state in self._states.items():
+            if kept := state.stand_in or state.nacos.carried:
+                source[key] = kept.instance
+            elif state.handed:
+                source.pop(key, None)
+        arrived = {key for key, at in self._at(ours) if at.arrived_s is not None}
         # A copy replaces a registration by heartbeats, and stands beside one by a connection.
         leftovers = {
             key
@@ -354,28 +424,33 @@ class SwitchTracker:
             and not _is_persistent(nacos.present[key])
             and (
                 not nacos.present[key].instance.healthy
-                or (key in ours.arrived and ours.present[key].lifespan is Lifespan.HEARTBEATS)
+                or (key in arrived and ours.present[key].lifespan is Lifespan.HEARTBEATS)
             )
         }
         hidden = leftovers - {it.key for it in nacos.listed if it.origin} if leftovers else set()
-        return MirrorLists(list(source.values()), _without(nacos.listed, hidden, self._handed))
+        handed = {key for key, state in self._states.items() if state.handed}
+        return MirrorLists(list(source.values()), _without(nacos.listed, hidden, handed))
 
     def _lists_of_ours(self) -> MirrorLists:
         ours = self._ours
         # A copy in Nacos would swallow the heartbeats of the other stranded clients.
-        source = {it.key: it for it in self.way_back.stranded if it.lifespan is Lifespan.CONNECTION}
-        source |= {key: it.instance for key, it in ours.gone.items()} | ours.present
-        source |= {key: it.instance for key, it in ours.carried.items()}
-        for key in self._handed:
-            source.pop(key, None)
-        leftovers = self._nacos.arrived.keys() | self._stand_ins.keys()
-        return MirrorLists(list(source.values()), _without(ours.listed, leftovers, {}))
+        source = {it.key: it for it in self.stranded if it.lifespan is Lifespan.CONNECTION}
+        source |= {key: at.gone.instance for key, at in self._at(ours) if at.gone} | ours.present
+        leftovers = set()
+        for key, state in self._states.items():
+            if state.handed:
+                source.pop(key, None)
+            elif state.ours.carried:
+                source[key] = state.ours.carried.instance
+            if state.stand_in or state.nacos.arrived_s is not None:
+                leftovers.add(key)
+        return MirrorLists(list(source.values()), _without(ours.listed, leftovers, set()))
 
 
 def _without(
     listed: Sequence[PlacedInstance],
     originals: set[ServiceAddress],
-    everything: dict[ServiceAddress, _Timed],
+    everything: set[ServiceAddress],
 ) -> list[PlacedInstance]:
     """Leave out the originals at some addresses, and all instances at others."""
     if not originals and not everything:
@@ -390,7 +465,3 @@ def _is_several(instances: Sequence[PlacedInstance]) -> bool:
 
 def _is_persistent(each: PlacedInstance) -> bool:
     return each.lifespan is Lifespan.PERSISTENT
-
-
-def _younger(timed: dict[ServiceAddress, _Timed], limit_s: float) -> dict[ServiceAddress, _Timed]:
-    return {key: each for key, each in timed.items() if each.since_s > limit_s}
