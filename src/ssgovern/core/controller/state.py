@@ -13,10 +13,11 @@ from dataclasses import dataclass, replace
 from ssgovern.core.controller.access import EMPTY_ACCESS, AccessChange
 from ssgovern.core.controller.rows import PlacementRow, row_fault
 from ssgovern.model import NodeId, ShardId
+from ssgovern.wire.records import APPLY_VERSION
 
 FORMAT_VERSION = 1
 """The format version with which a new cluster starts. Every release supports this version."""
-FORMAT_VERSION_MAX = 9
+FORMAT_VERSION_MAX = FORMAT_VERSION + APPLY_VERSION
 """The newest format version that this release supports.
 
 Format 2 adds the field `Record.apply_version` to shard entries, and stops nodes from authenticating
@@ -27,6 +28,7 @@ Format 6 adds version 1 of the entries of transactions (`Entry.version`), and th
 Format 7 stores a mark that outlives its instance also if the instance has no owner.
 Format 8 answers a login with a token by a ticket, and no longer by the token itself.
 Format 9 keeps an operator's overrides for a removed instance whose program registers it again.
+The constants beside `APPLY_VERSION` describe what later formats add.
 """
 
 
