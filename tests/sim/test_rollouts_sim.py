@@ -198,10 +198,10 @@ class Story:
                         self.answers.append(await client.rollout(*self.commands.pop()))
                 with contextlib.suppress(SsGovernError):
                     self.rollout = found = await client.rollout("newest")
-                    wanted = {found.plan.to: found.wanted_new, "v1": found.wanted_old}
+                    wanted = {found.plan.to: found.wanted_new, "v1": found.fleet.wanted_old}
                     for version, instances in (wanted | self.supervised).items():
                         await self._scale(registry, version, instances)
-                    if found.is_tidy:
+                    if found.marks.is_tidy:
                         items = await registry.configuration.items()
                         off = [e.id for e in await registry.get("orders") if not e.available]
                         self.left_behind = [*(each.name for each in items), *off]
@@ -407,7 +407,7 @@ def test_harm_to_both_versions_is_blamed_across_drivers(monkeypatch: pytest.Monk
             story.strike_driver_in(state, "kill")
         ended = story.reach("rolled-back", 300.0)
         assert "the whole service recovered without v2" in wording.outcome(ended)
-        assert ended.alarms == ["errors"]
+        assert ended.report.alarms == ["errors"]
         story.assert_ends_tidy("reverting")
 
 
@@ -486,7 +486,7 @@ def test_a_rolled_back_version_stays_out_through_restarts_until_admitted(
         story.commands.append(("start", PLAN | {"to": "v3"}))
         story.reach("judging")
         story.commands.append(("command", {"command": "promote-all"}))
-        story.until(lambda: story.seen and story.seen.number == 2 and story.seen.is_tidy)
+        story.until(lambda: story.seen and story.seen.number == 2 and story.seen.marks.is_tidy)
         assert story.calls_in(10.0) == {"v3"}
         story.commands.append(("command", {"command": "admit"}))
         story.until(lambda: story.left_behind == [])
@@ -499,7 +499,7 @@ def test_a_step_without_calls_tells_the_receivers_once(monkeypatch: pytest.Monke
         story.begin()
         story.caller.kill()
         story.reach("judging")
-        story.until(lambda: story.seen and story.seen.told_steps)
+        story.until(lambda: story.seen and story.seen.report.told_steps)
         story.strike_driver_in("judging", "kill")
         story.wait(30.0)
         assert story.stalls == ["rollout 1 to v2 cannot be judged at 50%"]

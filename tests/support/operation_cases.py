@@ -14,7 +14,8 @@ from functools import partial
 from typing import NamedTuple
 
 import ssgovern
-from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
+from ssgovern.capabilities.rollouts.model import RolloutPlan
+from ssgovern.capabilities.rollouts.record import RolloutRecord, state_of
 from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.sdk.client.capability import in_namespace
 from ssgovern.sdk.client.operating.access import AccessAdministration as Access
@@ -381,7 +382,7 @@ _ROLLOUTS, _ROLLOUT = "/namespaces/default/rollouts/default", "/rollouts/default
 
 
 async def _rollout(scene: Scene, state: str = "judging", **plan: str) -> None:
-    rollout = Rollout(
+    record = RolloutRecord(
         namespace="default",
         group="default",
         service=scene.name,
@@ -393,7 +394,7 @@ async def _rollout(scene: Scene, state: str = "judging", **plan: str) -> None:
         since_ms=1,
         kept_out=["v2"] if state == "rolled-back" else [],
     )
-    await scene.served.node.server.services["rollouts"].ledger.write(rollout, 0)
+    await scene.served.node.server.services["rollouts"].ledger.write(state_of(record), 0)
 
 
 def _steer(operation: str, **fields: object) -> Way:

@@ -1,4 +1,4 @@
-"""The requests and answers about rollouts, in the HTTP API and the native protocol."""
+"""The requests about rollouts, in the HTTP API and the native protocol."""
 
 from __future__ import annotations
 
@@ -6,8 +6,7 @@ from typing import Literal, TypeVar
 
 from pydantic import ConfigDict, Field, ValidationError
 
-from ssgovern.capabilities.rollouts.judging.tally import Record
-from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, Text
+from ssgovern.capabilities.rollouts.model import RolloutPlan, Text
 from ssgovern.capabilities.rollouts.states.machine import Command
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.server.api.http.parameters import Ask, Name
@@ -52,12 +51,6 @@ class RolloutApprovalAsk(Ask):
 
     service: Name
     number: int = Field(ge=1, description="the rollout that you have looked at")
-
-
-class RolloutList(Record):
-    """Rollouts, newest first."""
-
-    rollouts: list[Rollout]
 
 
 def parsed(kind: type[A], given: bytes | dict[str, object]) -> A:

@@ -24,10 +24,11 @@ async def survey_gateways(
     for gateway in gateways:
         stored = await store.read(e for e in await store.listed(gateway) if e.name.kind == "entry")
         documents = [each.document for each in stored if each.document]
-        for entry in rules_for(gateway, documents, rollout.started_ms // 1000).entries:
+        for entry in rules_for(gateway, documents, rollout.setup.started_ms // 1000).entries:
             entries += (each for each in entry.branches if each.forward == rollout.service)
     if rollout.sticky or rollout.plan.cookie:
-        rollout.cautions |= dict.fromkeys(hazards_of(entries, rollout.sticky), "")
+        for hazard in hazards_of(entries, rollout.sticky):
+            rollout.caution(hazard)
 
 
 def hazards_of(entries: Sequence[EntryRule], sticky: str) -> Iterator[str]:

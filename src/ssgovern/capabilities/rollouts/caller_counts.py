@@ -75,7 +75,7 @@ class CallerCounts:
             calls, failed = before.get(name, (1, 0))
             return now[name][1] - now[name][0] * failed / calls
 
-        started_ms = aligned(rollout.started_ms)
+        started_ms = aligned(rollout.setup.started_ms)
         before = await routes(started_ms - limits.ROLLOUT_BASELINE_MS, started_ms)
         now = await routes(caller.since_ms, now_ms)
         return max(now, key=growth, default="")[: limits.ROLLOUT_ROUTE_CHARS_MAX]

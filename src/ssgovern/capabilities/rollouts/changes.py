@@ -39,7 +39,7 @@ async def _changes(cluster: ClusterClient, scope: ChangeScope) -> list[SystemCha
         if scope.services and newest.service not in scope.services:
             continue
         found += _of(newest, is_newest=True)
-        if newest.number > 1 and newest.started_ms > scope.since_ms:
+        if newest.number > 1 and newest.setup.started_ms > scope.since_ms:
             past = [each for each in await ledger.past(newest.key) if each.number < newest.number]
             found += [change for each in past for change in _of(each, is_newest=False)]
     return found
@@ -64,8 +64,8 @@ def _of(rollout: Rollout, *, is_newest: bool) -> Iterator[SystemChange]:
             service=key.service,
             text=english,
             text_zh=chinese,
-            author=event.by or rollout.author,
-            comment=rollout.comment,
+            author=event.by or rollout.setup.author,
+            comment=rollout.setup.comment,
             is_superseded=not is_newest,
             path=wording.page_of(key),
         )
@@ -74,10 +74,10 @@ def _of(rollout: Rollout, *, is_newest: bool) -> Iterator[SystemChange]:
             undo["undo_command"] = command_line(key, "rollout abort", key.service)
             undo["undo_action"] = f"/do{change.path}/{rollout.number}/{rollout.step}/abort"
         elif event.state == "retiring" and rollout.plan.config:
-            restore = rollout.plan.config, str(rollout.old_config)
+            restore = rollout.plan.config, str(rollout.setup.old_config)
             undo["undo_command"] = command_line(key, "config restore", *restore)
         # Of several old versions, the rollout does not know which one served last.
-        elif event.state == "retiring" and len(old := rollout.old_versions) == 1 and old[0]:
+        elif event.state == "retiring" and len(old := rollout.fleet.old_versions) == 1 and old[0]:
             options = "--to", old[0], "--steps", "all"
             undo["undo_command"] = command_line(key, "rollout start", key.service, options=options)
         yield change.model_copy(update=undo)

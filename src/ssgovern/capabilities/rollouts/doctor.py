@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 from ssgovern.capabilities.rollouts import wording
-from ssgovern.capabilities.rollouts.bodies import RolloutList
 from ssgovern.capabilities.rollouts.deployments.model import NO_CALLS, NO_VERSION
 from ssgovern.capabilities.rollouts.deployments.versions import INTERFACES
 from ssgovern.capabilities.rollouts.states import machine
+from ssgovern.capabilities.rollouts.view import RolloutList, state_shown
 from ssgovern.capabilities.telemetry.answers import OutcomeList
 from ssgovern.capabilities.telemetry.queries import OutcomesQuery
 from ssgovern.cli.doctor.visit import DoctorVisit
@@ -32,11 +32,11 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
         answer = await registry.capability("rollouts").ask(
             "recent", pb.RolloutRequest(service=everything), pb.RolloutResponse, repeatable=True
         )
-        for each in RolloutList.model_validate_json(answer.body_json).rollouts:
+        for each in map(state_shown, RolloutList.model_validate_json(answer.body_json).rollouts):
             if each.is_over:
                 continue
             waited_ms = visit.now_ms - each.since_ms
-            is_stuck = bool(each.problem) or machine.is_stalled(each, visit.now_ms)
+            is_stuck = bool(each.report.problem) or machine.is_stalled(each, visit.now_ms)
             if is_stuck or waited_ms > _WAIT_MS_MAX:
                 level: Level = "warning" if is_stuck else "advice"
                 yield Finding(
@@ -48,7 +48,7 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                         f" run `ss-govern rollout status {each.service} -n {each.namespace} -g"
                         f" {each.group}`."
                     ),
-                    each.problem or wording.waiting(each),
+                    each.report.problem or wording.waiting(each),
                 )
     try:
         for registry in visit.namespaces:

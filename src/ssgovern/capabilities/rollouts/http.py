@@ -5,8 +5,7 @@ from __future__ import annotations
 from starlette.types import Scope
 
 from ssgovern import limits as core_limits
-from ssgovern.capabilities.rollouts import bodies, guards, limits, wording
-from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts import bodies, guards, limits, view, wording
 from ssgovern.capabilities.rollouts.operations import RolloutOperations
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
@@ -41,7 +40,7 @@ async def _start(context: ApiContext, request: ApiRequest) -> Answer:
         _named(request, body.service), body
     )
     note_changed(request.scope, [(rollout.service, "", wording.title(rollout))])
-    return Answer(rollout)
+    return Answer(view.view_of(rollout))
 
 
 async def _command(context: ApiContext, request: ApiRequest) -> Answer:
@@ -52,20 +51,22 @@ async def _command(context: ApiContext, request: ApiRequest) -> Answer:
     operations = operations_for(context, request.scope)
     rollout = await operations.command(_named(request, body.service), body)
     note_changed(request.scope, [(rollout.service, wording.title(rollout), body.command)])
-    return Answer(rollout)
+    return Answer(view.view_of(rollout))
 
 
 async def _newest(context: ApiContext, request: ApiRequest) -> Answer:
-    return Answer(await operations_for(context, request.scope).newest(_key(request)))
+    operations = operations_for(context, request.scope)
+    return Answer(view.view_of(await operations.newest(_key(request))))
 
 
 async def _history(context: ApiContext, request: ApiRequest) -> Answer:
-    return Answer(await operations_for(context, request.scope).history(_key(request)))
+    operations = operations_for(context, request.scope)
+    return Answer(view.list_of(await operations.history(_key(request))))
 
 
 async def _recent(context: ApiContext, request: ApiRequest) -> Answer:
     operations = operations_for(context, request.scope)
-    return Answer(await operations.recent(request.path["namespace"], request.reach))
+    return Answer(view.list_of(await operations.recent(request.path["namespace"], request.reach)))
 
 
 OPERATIONS = (
@@ -73,7 +74,7 @@ OPERATIONS = (
         "startRollout",
         _GROUP,
         "Move a service's traffic to a new version, or its instances to an item's trial version",
-        Rollout,
+        view.RolloutView,
         _start,
         errors=(*_STEERING, ErrorCode.UNSUPPORTED_TYPE),
         method="POST",
@@ -85,7 +86,7 @@ OPERATIONS = (
         "listServiceRollouts",
         f"{SERVICE}/rollouts",
         "The rollouts of a service, newest first",
-        bodies.RolloutList,
+        view.RolloutList,
         _history,
         errors=FORWARDED,
         action="read",
@@ -94,7 +95,7 @@ OPERATIONS = (
         "getRollout",
         f"{SERVICE}/rollout",
         "A service's newest rollout: its state, the counts, and the instances that should run",
-        Rollout,
+        view.RolloutView,
         _newest,
         errors=(*FORWARDED, ErrorCode.NOT_FOUND),
         action="read",
@@ -103,7 +104,7 @@ OPERATIONS = (
         "steerRollout",
         f"{_GROUP}/commands",
         "Promote, hold or abort a service's rollout, or admit a version that it keeps out",
-        Rollout,
+        view.RolloutView,
         _command,
         errors=_STEERING,
         method="POST",
@@ -115,7 +116,7 @@ OPERATIONS = (
         "approveRollout",
         f"{_GROUP}/approvals",
         "Approve another person's rollout, with all of its steps",
-        Rollout,
+        view.RolloutView,
         _command,
         errors=_STEERING,
         method="POST",
@@ -127,7 +128,7 @@ OPERATIONS = (
         "listRollouts",
         f"{PREFIX}/namespaces/{{namespace}}/rollouts",
         "The newest rollout of each service that had one in the last day",
-        bodies.RolloutList,
+        view.RolloutList,
         _recent,
         errors=FORWARDED,
         anywhere=True,

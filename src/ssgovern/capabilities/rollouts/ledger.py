@@ -12,8 +12,9 @@ from typing import NamedTuple, TypeVar
 from pydantic import ValidationError
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.judging.tally import Record, Tally
+from ssgovern.capabilities.rollouts.judging.tally import Record
 from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.record import FlatTally, RolloutRecord, record_of, state_of
 from ssgovern.errors import NotFoundError, UnsupportedTypeError
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
@@ -38,7 +39,7 @@ class StoredRollout(NamedTuple):
 
 
 class _PastRollouts(Record):
-    rollouts: list[Rollout]
+    rollouts: list[RolloutRecord]
 
 
 def item_of(key: ServiceKey, kind: str = NEWEST) -> str:
@@ -88,16 +89,16 @@ class RolloutLedger(RecordItems):
 
     async def read(self, item: str) -> StoredRollout | None:
         """Return the rollout in an item, or None if there is none."""
-        version, found = await self._read(Rollout, item)
-        return None if found is None else StoredRollout(version, found)
+        version, found = await self._read(RolloutRecord, item)
+        return None if found is None else StoredRollout(version, state_of(found))
 
     async def write(self, rollout: Rollout, if_version: int) -> int:
         """Store a service's newest rollout; return the item's new version."""
         labels = {ACTIVE: "true"}
         if rollout.only_keeps_out:
-            is_needed = rollout.kept_out or rollout.admitted or rollout.takeover
+            is_needed = rollout.marks.kept_out or rollout.marks.admitted or rollout.marks.takeover
             labels = {KEEPING_OUT: "true"} if is_needed else {}
-        return await self._write(item_of(rollout.key), rollout, if_version, labels)
+        return await self._write(item_of(rollout.key), record_of(rollout), if_version, labels)
 
     async def compact(self, key: ServiceKey) -> None:
         """Drop the intermediate states of an ended rollout."""
@@ -106,18 +107,18 @@ class RolloutLedger(RecordItems):
     async def past(self, key: ServiceKey) -> list[Rollout]:
         """Return the rollouts that were archived, newest first."""
         _, found = await self._read(_PastRollouts, item_of(key, _PAST))
-        return [] if found is None else found.rollouts
+        return [] if found is None else [*map(state_of, found.rollouts)]
 
     async def archive(self, rollout: Rollout) -> None:
         """Keep a summary of an ended rollout, before the next one replaces it."""
         item = item_of(rollout.key, _PAST)
         version, found = await self._read(_PastRollouts, item)
         older = [e for e in (found.rollouts if found else ()) if e.number < rollout.number]
-        events = rollout.events[:1] + rollout.events[1:][-_PAST_EVENTS_MAX:]
+        events = [*rollout.events[:1], *rollout.events[1:][-_PAST_EVENTS_MAX:]]
         marks: dict[str, object] = {"disabled": {}, "weights": {}, "cohort": [], "kept_out": []}
         marks |= {"last_cohort": [], "takeover": None, "readers": [], "unwatched": []}
-        marks |= {"caller_watch": None}
-        summary = rollout.model_copy(update={"events": events, "tally": Tally(), **marks})
+        marks |= {"caller_watch": None, "events": events, "tally": FlatTally()}
+        summary = record_of(rollout).model_copy(update=marks)
         kept = _PastRollouts(rollouts=[summary, *older][: limits.ROLLOUT_HISTORY_MAX])
         await self._write(item, kept, version, {})
 

@@ -1,38 +1,34 @@
-"""A rollout as it is stored and as the API shows it. Pure.
+"""A rollout as the machine has it, and the values that it is made of. Pure.
 
-The record has five parts. `preflight` gives them their first values, and then each has one owner,
-which `test_rollout_ownership.py` checks. They are base classes because the stored JSON is flat.
+`record.py` converts it to what is stored, and `view.py` to what the API shows. Both also contain
+the classes that derive from `Record`, so those may only gain fields.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
-from typing import Annotated, Literal
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from copy import copy
+from dataclasses import dataclass
+from typing import Annotated, Literal, NamedTuple
 
 from pydantic import Field
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch
+from ssgovern.capabilities.rollouts.judging.resources import RESOURCE_SIGNALS
 from ssgovern.capabilities.rollouts.judging.signals import SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, CallSummary, Record, Tally
+from ssgovern.capabilities.rollouts.waits import NO_WAIT, Wait, WaitKind
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
+from ssgovern.wire import records
 
-State = Literal[
-    "proposed",
-    "starting",
-    "preparing",
-    "shifting",
-    "judging",
-    "held",
-    "withdrawn",
-    "watching",
-    "retiring",
-    "reverting",
-    "done",
-    "rolled-back",
+RunningState = Literal[
+    "starting", "preparing", "shifting", "judging", "held", "withdrawn", "watching"
 ]
-# Older nodes and commands cannot read a rollout with a state, cause or wait that they do not know.
+DecidedState = Literal["retiring", "reverting", "done", "rolled-back"]
+State = Literal["proposed", RunningState, DecidedState]
+# Older nodes and commands cannot read a rollout with a state or cause that they do not know.
 Cause = Literal[
     "",
     "failing",
@@ -49,19 +45,12 @@ Cause = Literal[
     "hold",
     "resumed",
 ]
-Wait = Literal[
-    "", "approval", "instances", "callers", "cohort", "counts", "calls", "doubt", "time", "winner"
-]
-Waiting = tuple[Wait, str]
-"""What a rollout waits for, and a detail."""
 Step = Annotated[float, Field(ge=0.01, le=100)] | Literal["confirm"]
 Text = Annotated[str, Field(max_length=512, pattern=r"^[^\x00-\x1f\x7f]*$")]
 Seconds = Annotated[int, Field(ge=0, le=7 * 86_400)]
 
 PROMOTED, ROLLED_BACK = ("retiring", "done"), ("reverting", "rolled-back")
 ALL = 100.0
-ALARM_WAIT = "alarm-"
-"""Begins the detail of a wait for an alarm, as in `alarm-pending orders`."""
 AWAITING_ROLLOUT = "ssg-rollout"
 """The label in the audience of a trial that no program receives until its rollout begins."""
 
@@ -102,6 +91,13 @@ class RolloutPlan(Record):
     watch_s: Seconds = Field(default=600, description="with all traffic, before the old may go")
     ready_s: Seconds = Field(default=600, description="for new instances to become healthy")
     grace_s: Seconds = Field(default=90, description="for callers that acknowledge nothing")
+
+    def needed_upgrades(self) -> Iterator[tuple[str, int]]:
+        """Yield what older nodes cannot do, each with the apply version from which all can."""
+        if self.ignore:
+            yield "ignore a signal", records.APPLY_VERSION_WITH_SIGNS
+        if any(each.name in self.ignore for each in RESOURCE_SIGNALS):
+            yield "ignore this signal", records.APPLY_VERSION_WITH_RESOURCE_SIGNALS
 
 
 class HarmedCaller(Record):
@@ -165,109 +161,185 @@ class Takeover(Record):
     yielded_ms: int = Field(default=0, description="since when other versions get calls too")
     is_told: bool = Field(default=False, description="whether that went to the receivers")
 
-    def begin(self, versions: list[str]) -> None:
-        """Hold back all other versions from now on."""
-        self.holds, self.is_told = [*versions], False
-        self.instances = self.fewer_since_ms = self.yielded_ms = 0
+    def holding(self, versions: Sequence[str]) -> Takeover:
+        """Return a takeover that holds back all other versions from now on."""
+        anew = {"instances": 0, "fewer_since_ms": 0, "yielded_ms": 0, "is_told": False}
+        return self.model_copy(update={"holds": [*versions], **anew})
 
 
-class RolloutSetup(Record):
-    """The plan, and what its start found. It is fixed, but `promote --all` cancels the watch."""
+class Proposed(NamedTuple):
+    """The phase before a second person's approval."""
+
+    state: Literal["proposed"] = "proposed"
+
+
+class Running(NamedTuple):
+    """The phase in which the new version is tried."""
+
+    state: RunningState
+    percent: float = 0
+    until_ms: int = 0
+    """When callers fall back to the old version, unless this is renewed."""
+    needed: int = 0
+    """Fewer healthy new instances are a strike."""
+    is_on_hold: bool = False
+
+
+class Decided(NamedTuple):
+    """The phase in which the outcome is fixed, and callers leave the version that lost."""
+
+    state: DecidedState
+    acknowledged_ms: int = 0
+    needs_winner: bool = True
+    """Whether the loser keeps running while it alone is healthy."""
+    unjudged: str = ""
+    """Why the new version was promoted without being judged."""
+
+
+Phase = Proposed | Running | Decided
+
+
+def moved(phase: Phase, state: State) -> Phase:
+    """Return the phase of a state. Only a move within one phase keeps the other fields."""
+    match state:
+        case "proposed":
+            return Proposed()
+        case "retiring" | "reverting" | "done" | "rolled-back":
+            return phase._replace(state=state) if isinstance(phase, Decided) else Decided(state)
+        case _:
+            return phase._replace(state=state) if isinstance(phase, Running) else Running(state)
+
+
+@dataclass(frozen=True, slots=True)
+class SideBySide:
+    """The mode in which the new version is compared with the old one, and can be withdrawn."""
+
+    replaced_ms: int = 0
+    """Since when only new instances are healthy; 0 while an old one is."""
+
+
+@dataclass(frozen=True, slots=True)
+class Alone:
+    """The mode without a healthy old instance: the new version is compared with the time before."""
+
+    replaced_ms: int = 0
+
+
+class RolloutSetup(NamedTuple):
+    """Who started a rollout, and what `preflight` found. It is fixed afterwards."""
+
+    started_ms: int
+    author: str = ""
+    comment: str = ""
+    old_config: int = 0
+    new_config: int = 0
+    warnings: Sequence[RolloutWarning] = []
+    has_callers: bool = False
+    has_mixed_rule: bool = False
+    is_grpc: bool = False
+    readers: Sequence[str] = []
+
+
+class RolloutFleet(NamedTuple):
+    """The instances of both versions: those at the start, the wanted and the healthy ones."""
+
+    old_versions: Sequence[str] = []
+    old_instances: int = 0
+    wanted_new: int = 0
+    wanted_old: int = 0
+    running_new: int = 0
+    running_old: int = 0
+
+
+class RolloutMarks(NamedTuple):
+    """What the rollout has changed in routes and instances."""
+
+    kept_out: Sequence[str] = []
+    admitted: Sequence[str] = []
+    takeover: Takeover | None = None
+    cohort: Sequence[str] = []
+    last_cohort: Sequence[str] = []
+    disabled: Mapping[str, str] = {}
+    weights: Mapping[str, float] = {}
+    is_tidy: bool = False
+
+
+class RolloutEvidence(NamedTuple):
+    """What telemetry has shown, apart from the sums of calls."""
+
+    baseline_from_ms: int = 0
+    critical: Sequence[CriticalAlarm] = []
+    unwatched: Sequence[str] = []
+    has_calls: bool = False
+    is_worker: bool = False
+    is_proxied: bool = False
+    step_from_calls: int = 0
+    gaps_ms: int = 0
+    is_in_gap: bool = False
+    stuck: int = 0
+
+
+class RolloutReport(NamedTuple):
+    """What people are shown and have been sent."""
+
+    problem: str = ""
+    cautions: Mapping[str, str] = {}
+    alarms: Sequence[str] = []
+    is_told: bool = False
+    told_steps: Sequence[int] = []
+    told_strikes: int = 0
+
+
+@dataclass(init=False)
+class Rollout:
+    """One rollout of one service. `RolloutView` in `view.py` describes the fields of its parts.
+
+    A part is replaced, never changed, so a shallow copy keeps the earlier state. Only the judge's
+    three sums grow in place. `test_rollout_ownership.py` lists the owner of each field.
+    """
 
     namespace: str
     group: str
     service: str
-    number: int = Field(description="counts the service's rollouts")
+    number: int
     plan: RolloutPlan
-    author: str = ""
-    comment: str = ""
-    started_ms: int
-    old_config: int = Field(default=0, description="the item's version at the start")
-    new_config: int = Field(default=0, description="the item's version that is rolled out")
-    warnings: list[RolloutWarning] = Field(default=[])
-    has_callers: bool = Field(default=False, description="whether clients subscribed at the start")
-    has_mixed_rule: bool = Field(default=False, description="whether a route rule ignores versions")
-    is_grpc: bool = Field(default=False, description="whether an instance's protocol is gRPC")
-    readers: list[str] = Field(default=[], description="other services that follow the item")
-
-
-class RolloutProgress(Record):
-    """How far the rollout has come. Only the state machine in `states/` changes it."""
-
-    state: State
+    setup: RolloutSetup
+    phase: Phase
     since_ms: int
-    step: int = Field(default=0, description="an index into the plan's steps")
-    percent: float = Field(default=0, description="the new version's share of the traffic")
-    shifted_ms: int = Field(default=0, description="when the share last changed")
-    until_ms: int = Field(default=0, description="when callers fall back, unless it is renewed")
-    strikes: int = 0
-    events: list[RolloutEvent] = Field(default=[])
-    is_on_hold: bool = False
-    waits_for: Wait = ""
-    waits_detail: str = ""
-    accepted_episode: int = Field(default=0, description="the last of them that a person accepted")
-    unjudged: str = Field(default="", description="why it was promoted without being judged")
-    old_versions: list[str] = Field(default=[], description="those that ran at the start")
-    old_instances: int = Field(default=0, description="how many were healthy at the start")
-    wanted_new: int = Field(default=0, description="how many new instances should run now")
-    wanted_old: int = Field(default=0, description="0 once the old instances may be stopped")
-    running_new: int = Field(default=0, description="healthy instances of the new version")
-    running_old: int = 0
-    needed: int = Field(default=0, description="fewer healthy new instances are a strike")
-    needs_winner: bool = Field(default=True, description="keep the loser while it alone is healthy")
-    acknowledged_ms: int = Field(default=0, description="when all callers had left the loser")
-    is_alone: bool = Field(default=False, description="whether no healthy old version is compared")
-    alone_since_ms: int = Field(default=0, description="since when only new instances are healthy")
-
-
-class RolloutMarks(Record):
-    """What the rollout has changed in routes and instances. Only `states/` changes it."""
-
-    kept_out: list[str] = Field(
-        default=[], description="rolled-back versions that get no calls until they are admitted"
-    )
-    admitted: list[str] = Field(default=[], description="versions whose marks are being removed")
-    takeover: Takeover | None = None
-    cohort: list[str] = Field(default=[], description="the instances that try the item's version")
-    last_cohort: list[str] = Field(default=[], description="those before all instances had it")
-    disabled: dict[str, str] = Field(default={}, description="the versions of those it disabled")
-    weights: dict[str, float] = Field(default={}, description="the weights that it has replaced")
-    is_tidy: bool = Field(
-        default=False, description="whether its rule and marks are gone, but for `kept_out`"
-    )
-
-
-class RolloutEvidence(Record):
-    """What telemetry has shown about the versions. Only `judging/` changes it."""
-
-    tally: Tally = Field(default_factory=Tally)
+    fleet: RolloutFleet
+    marks: RolloutMarks
+    report: RolloutReport
+    evidence: RolloutEvidence
+    mode: SideBySide | Alone
+    tally: Tally
     baseline: Baseline | None = None
-    baseline_from_ms: int = 0
     caller_watch: CallerWatch | None = None
-    critical: list[CriticalAlarm] = Field(default=[], description="its own and its callers'")
-    unwatched: list[str] = Field(default=[], description="those whose calls are not compared")
-    has_calls: bool = Field(default=False, description="whether either version received a call")
-    is_worker: bool = Field(default=False, description="whether neither did, so no share applies")
-    is_proxied: bool = Field(default=False, description="whether a gateway or proxy calls it")
-    step_from_calls: int = Field(default=0, description="the tally's new calls at that time")
-    gaps_ms: int = Field(default=0, description="how much of the time since has incomplete counts")
-    is_in_gap: bool = Field(default=False, description="whether the last judged interval has")
-    stuck: int = Field(default=0, description="the calls that waited at a strike for silence")
+    wait: Wait = NO_WAIT
+    step: int = 0
+    shifted_ms: int = 0
+    strikes: int = 0
+    accepted_episode: int = 0
+    events: Sequence[RolloutEvent] = ()
 
-
-class RolloutReport(Record):
-    """What people are shown and have been sent. Only `driver` changes it."""
-
-    problem: str = Field(default="", description="why the last round could not act")
-    cautions: dict[str, str] = Field(default={}, description="further warnings, with their details")
-    alarms: list[str] = Field(default=[], description="the service's, if they began meanwhile")
-    is_told: bool = Field(default=False, description="whether its outcome went to the receivers")
-    told_steps: list[int] = Field(default=[], description="the steps whose stall went to them")
-    told_strikes: int = Field(default=0, description="the strikes of a worker that went to them")
-
-
-class Rollout(RolloutReport, RolloutEvidence, RolloutMarks, RolloutProgress, RolloutSetup):
-    """One rollout of one service."""
+    def __init__(
+        self,
+        namespace: str,
+        group: str,
+        service: str,
+        number: int,
+        plan: RolloutPlan,
+        started_ms: int,
+        since_ms: int,
+        state: State = "proposed",
+        old_versions: Sequence[str] = (),
+        old_instances: int = 0,
+    ) -> None:
+        self.namespace, self.group, self.service = namespace, group, service
+        self.number, self.plan, self.setup = number, plan, RolloutSetup(started_ms)
+        self.fleet = RolloutFleet([*old_versions], old_instances)
+        self.phase, self.since_ms = moved(Proposed(), state), since_ms
+        self.marks, self.report, self.evidence = RolloutMarks(), RolloutReport(), RolloutEvidence()
+        self.mode, self.tally = SideBySide(), Tally()
 
     @property
     def key(self) -> ServiceKey:
@@ -275,9 +347,42 @@ class Rollout(RolloutReport, RolloutEvidence, RolloutMarks, RolloutProgress, Rol
         return ServiceKey(self.namespace, self.group, self.service)
 
     @property
+    def state(self) -> State:
+        """The state, as `states/table.py` and the manual name it."""
+        return self.phase.state
+
+    @property
+    def running(self) -> Running:
+        """The phase, for code that runs only between the approval and the verdict."""
+        assert isinstance(self.phase, Running), f"a rollout that is {self.state} has no share"
+        return self.phase
+
+    @property
+    def percent(self) -> float:
+        """The new version's share of the traffic."""
+        if isinstance(self.phase, Running):
+            return self.phase.percent
+        return ALL if self.state in PROMOTED else 0
+
+    @property
+    def wanted_new(self) -> int:
+        """How many new instances should run now."""
+        return self.fleet.wanted_new
+
+    @property
+    def is_on_hold(self) -> bool:
+        """Whether a person keeps the rollout at its step."""
+        return isinstance(self.phase, Running) and self.phase.is_on_hold
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether the mode is `Alone`."""
+        return isinstance(self.mode, Alone)
+
+    @property
     def is_decided(self) -> bool:
         """Whether the outcome is fixed."""
-        return self.state in (*PROMOTED, *ROLLED_BACK)
+        return isinstance(self.phase, Decided)
 
     @property
     def is_over(self) -> bool:
@@ -297,12 +402,14 @@ class Rollout(RolloutReport, RolloutEvidence, RolloutMarks, RolloutProgress, Rol
     @property
     def serves_alone(self) -> bool:
         """Whether the new version has all calls because no old instance is healthy."""
-        return bool(self.old_versions and self.running_new and not self.running_old)
+        fleet = self.fleet
+        return bool(fleet.old_versions and fleet.running_new and not fleet.running_old)
 
     @property
     def still_serves(self) -> bool:
         """Whether the new version has lost, but there is no old instance to roll back to."""
-        return self.state == "reverting" and self.serves_alone and self.needs_winner
+        needs_winner = isinstance(self.phase, Decided) and self.phase.needs_winner
+        return self.state == "reverting" and self.serves_alone and needs_winner
 
     @property
     def awaits_recovery(self) -> bool:
@@ -317,43 +424,58 @@ class Rollout(RolloutReport, RolloutEvidence, RolloutMarks, RolloutProgress, Rol
     @property
     def holding_alarms(self) -> list[CriticalAlarm]:
         """The critical alarms that nobody has accepted, oldest first."""
-        return [each for each in self.critical if each.episode > self.accepted_episode]
+        return [each for each in self.evidence.critical if each.episode > self.accepted_episode]
 
     @property
     def awaits_alarm(self) -> bool:
         """Whether a critical alarm keeps the rollout at its step."""
-        return self.waits_detail == "critical" and bool(self.holding_alarms)
+        return self.wait.kind is WaitKind.CRITICAL and bool(self.holding_alarms)
 
     @property
     def must_be_stopped(self) -> bool:
         """Whether a worker's new instances had a strike, and work on until somebody stops them."""
-        is_struck = self.state == "withdrawn" and not self.wanted_new
-        return is_struck and self.is_worker and not self.plan.config
+        is_struck = self.state == "withdrawn" and not self.fleet.wanted_new
+        return is_struck and self.evidence.is_worker and not self.plan.config
 
     @property
     def only_keeps_out(self) -> bool:
         """Whether `kept_out`, `admitted` and `hold` are all that a driver has to act on."""
-        return self.state == "proposed" or (self.is_tidy and self.is_told)
+        return self.state == "proposed" or (self.marks.is_tidy and self.report.is_told)
 
     @property
     def hold(self) -> Takeover | None:
         """The takeover, while it keeps new versions without calls."""
         is_between = self.is_decided or self.state == "proposed" or self.plan.config
-        return self.takeover if self.takeover and self.takeover.holds and is_between else None
+        return taken if (taken := self.marks.takeover) and taken.holds and is_between else None
 
     @property
     def sticky(self) -> str:
         """The key that keeps a user on one side: the plan's, or that of the team's split."""
-        return self.plan.sticky or (self.takeover.sticky if self.takeover else "")
+        return self.plan.sticky or (self.marks.takeover.sticky if self.marks.takeover else "")
 
     @property
     def may_keep_browsers(self) -> bool:
         """Whether a cookie may be keeping all of a few users on the old version."""
-        return self.plan.cookie and self.is_proxied and bool(self.plan.to) and self.percent < ALL
+        has_cookie = self.plan.cookie and self.evidence.is_proxied
+        return has_cookie and bool(self.plan.to) and self.percent < ALL
+
+    @property
+    def shortest_s(self) -> int:
+        """The least duration of the present step."""
+        return self.plan.watch_s if self.percent == ALL and not self.is_alone else self.plan.step_s
+
+    @property
+    def step_calls(self) -> int:
+        """The new version's calls that count towards the present step."""
+        return self.tally.compared_calls - self.evidence.step_from_calls
+
+    def caution(self, kind: str, detail: str = "") -> None:
+        """Add a warning that `wording.warnings` shows until the verdict."""
+        self.report = self.report._replace(cautions={**self.report.cautions, kind: detail})
 
     def instances_for(self, percent: float) -> int:
         """Return the number of new instances that a share of the traffic needs."""
-        return math.ceil(percent * (self.plan.instances or self.old_instances) / ALL)
+        return math.ceil(percent * (self.plan.instances or self.fleet.old_instances) / ALL)
 
     def seen_by(self, may_read: Callable[[ServiceKey], bool]) -> Rollout:
         """Return a copy without the names and figures of the callers that a reader may not see."""
@@ -364,14 +486,14 @@ class Rollout(RolloutReport, RolloutEvidence, RolloutMarks, RolloutProgress, Rol
                 ServiceKey(self.namespace, DEFAULT_GROUP, service)
             )
 
-        shown, hidden = self.model_copy(), {"caller": HarmedCaller()}
+        shown, hidden = copy(self), {"caller": HarmedCaller()}
         shown.events = [
             e.model_copy(update=hidden) if e.caller and not is_shown(e.caller.service) else e
             for e in self.events
         ]
-        shown.critical = [
-            e if is_shown(e.service) else CriticalAlarm(episode=e.episode) for e in self.critical
-        ]
+        alarms = self.evidence.critical
+        alarms = [e if is_shown(e.service) else CriticalAlarm(episode=e.episode) for e in alarms]
+        shown.evidence = self.evidence._replace(critical=alarms)
         if watch := self.caller_watch:
             shown.caller_watch = CallerWatch(
                 suspects={name if is_shown(name) else "": n for name, n in watch.suspects.items()},

@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable
 from typing import Any
 
-from pydantic import BaseModel
-
-from ssgovern.capabilities.rollouts import bodies
+from ssgovern.capabilities.rollouts import bodies, view
 from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.operations import RolloutOperations
 from ssgovern.model import ServiceKey
@@ -17,7 +15,7 @@ from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import rollouts_pb2 as pb
 
 _Call = NativeRequest[pb.RolloutRequest]
-_Run = Callable[[RolloutOperations, ServiceKey, _Call], Awaitable[BaseModel]]
+_Run = Callable[[RolloutOperations, ServiceKey, _Call], Awaitable[Rollout | list[Rollout]]]
 
 
 def _start(do: RolloutOperations, key: ServiceKey, call: _Call) -> Awaitable[Rollout]:
@@ -32,7 +30,8 @@ def _operation(run: _Run, action: str = "read") -> NativeOperation[pb.RolloutReq
     def handle(call: _Call) -> None:
         operations = RolloutOperations(call.service, call.actor)
 
-        def reply(answer: BaseModel) -> None:
+        def reply(found: Rollout | list[Rollout]) -> None:
+            answer = view.list_of(found) if isinstance(found, list) else view.view_of(found)
             call.reply(pb.RolloutResponse(body_json=answer.model_dump_json().encode()))
 
         call.wait(lambda: run(operations, key_from_wire(call.request.service), call), then=reply)

@@ -19,8 +19,9 @@ from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.ledger import item_of
 from ssgovern.capabilities.rollouts.model import ALL, CriticalAlarm, Rollout
 from ssgovern.capabilities.rollouts.states.steering import takes_part
+from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 from ssgovern.capabilities.telemetry.alarms import LEDGER
-from ssgovern.capabilities.telemetry.alarms.evidence import AlarmDoubt, doubt_about
+from ssgovern.capabilities.telemetry.alarms.evidence import doubt_about
 from ssgovern.capabilities.telemetry.alarms.items import read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts, AlarmLedger, Notice
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
@@ -98,8 +99,8 @@ class Observer(Protocol):
     async def firing(self, rollout: Rollout) -> list[str]:
         """Return the alarms of `fail_on` that fire."""
 
-    async def doubtful(self, rollout: Rollout) -> tuple[AlarmDoubt, str] | None:
-        """Return an alarm of `fail_on` that is not known to be fine, after the reason."""
+    async def doubtful(self, rollout: Rollout) -> Wait | None:
+        """Return the wait for an alarm of `fail_on` that is not known to be fine."""
 
     async def tell(self, rollout: Rollout) -> None:
         """Send the outcome to the receivers. Repeating this sends it once."""
@@ -172,7 +173,7 @@ class TelemetryObserver:
         """Return the service's alarms that fire, and did not when the rollout started."""
         alarms = AlarmOperations(self._telemetry, self._cluster, None)
         own = (e for e in await alarms.firing(rollout.namespace) if e.service == rollout.service)
-        return [each.name for each in own if each.since_ms >= rollout.started_ms]
+        return [each.name for each in own if each.since_ms >= rollout.setup.started_ms]
 
     async def versions(self, rollout: Rollout) -> list[str]:
         """Return the versions that had calls outside of lanes in the last minutes."""
@@ -193,22 +194,23 @@ class TelemetryObserver:
             if not firing.isdisjoint(alarms_named(each, rollout.service))
         ]
 
-    async def doubtful(self, rollout: Rollout) -> tuple[AlarmDoubt, str] | None:
-        """Return an alarm of `fail_on` that is not known to be fine, after the reason."""
+    async def doubtful(self, rollout: Rollout) -> Wait | None:
+        """Return the wait for an alarm of `fail_on` that is not known to be fine."""
         registry = await self._cluster.registry(LEDGER.namespace)
         ledger = await read_record(registry, LEDGER, AlarmLedger)
         collectors = await self._telemetry.collectors(self._cluster)
         if not any(each.id == ledger.evaluator and each.is_available for each in collectors):
             ledger = AlarmLedger()
-        found: list[tuple[AlarmDoubt, str]] = []
+        found: list[Wait] = []
         for each in rollout.plan.fail_on:
             meanings = [
                 (service, name, rollout.plan.to if service == rollout.service else "")
                 for service, name in alarms_named(each, rollout.service)
             ]
             if doubt := doubt_about(ledger, rollout.namespace, meanings):
-                found.append((doubt, each))
-        return min(found, key=lambda each: each[0] != "pending", default=None)
+                kind = WaitKind.ALARM_PENDING if doubt == "pending" else WaitKind.ALARM_UNREAD
+                found.append(Wait(kind, each))
+        return min(found, key=lambda each: each.kind is not WaitKind.ALARM_PENDING, default=None)
 
     async def tell(self, rollout: Rollout) -> None:
         """Send the outcome to the receivers. Repeating this sends it once."""
@@ -304,7 +306,7 @@ def critical_since_start(rollout: Rollout, ledger: AlarmLedger) -> list[Critical
     # An open alarm's own time changes whenever its data pauses.
     fired_ms = {each.episode: each.fired_ms for each in ledger.events}
     began_ms = next(
-        (e.time_ms for e in rollout.events if e.state == "starting"), rollout.started_ms
+        (e.time_ms for e in rollout.events if e.state == "starting"), rollout.setup.started_ms
     )
     return [
         CriticalAlarm(episode=each.episode, service=each.service, name=each.name)
@@ -323,7 +325,7 @@ def concerns(rollout: Rollout, alarm: AlarmFacts) -> bool:
     """
     if not rollout.plan.to or (alarm.service, alarm.on) != (rollout.service, "version"):
         return True
-    return alarm.subject in (rollout.plan.to, *rollout.old_versions)
+    return alarm.subject in (rollout.plan.to, *rollout.fleet.old_versions)
 
 
 def alarms_named(name: str, service: str) -> list[tuple[str, str]]:
@@ -334,7 +336,7 @@ def alarms_named(name: str, service: str) -> list[tuple[str, str]]:
 
 def _is_apportioned(rollout: Rollout) -> bool:
     """Whether a proxy's statuses and durations cover both versions, and are only divided up."""
-    return rollout.percent != ALL if rollout.plan.config else rollout.has_mixed_rule
+    return rollout.percent != ALL if rollout.plan.config else rollout.setup.has_mixed_rule
 
 
 def intervals_of(
@@ -359,9 +361,9 @@ def intervals_of(
             return _is_new_version(rollout, version)
         id_ = roster.ids.get(instance)
         if rollout.percent != ALL:
-            return None if id_ is None else id_ in rollout.cohort
+            return None if id_ is None else id_ in rollout.marks.cohort
         is_before = time_ms + limits.ROLLOUT_INTERVAL_MS <= rollout.shifted_ms
-        return id_ in rollout.last_cohort if is_before else True
+        return id_ in rollout.marks.last_cohort if is_before else True
 
     def by_side(series: Iterable[CallsOverTime]) -> dict[tuple[int, bool | None], list[CallPoint]]:
         found = defaultdict(list)
@@ -401,7 +403,7 @@ def intervals_of(
 
 
 def _is_new_version(rollout: Rollout, version: str) -> bool | None:
-    return version == rollout.plan.to or (False if version in rollout.old_versions else None)
+    return version == rollout.plan.to or (False if version in rollout.fleet.old_versions else None)
 
 
 def _routes(
@@ -413,7 +415,7 @@ def _routes(
     copies = (each for each in counted.series if each.name in roster.copies)
     mixed_ms = {point.time_ms for each in copies for point in each.points}
     # Envoy counts a failed gRPC call only at its instance, and not on its route.
-    is_apportioned = rollout.has_mixed_rule or rollout.is_grpc
+    is_apportioned = rollout.setup.has_mixed_rule or rollout.setup.is_grpc
     rows: dict[tuple[int, str], list[RouteCount]] = defaultdict(list)
     for each in () if rollout.plan.config else counted.routes:
         is_exact = each.time_ms not in mixed_ms and not (each.is_proxied and is_apportioned)

@@ -13,11 +13,11 @@ from functools import partial
 
 from ssgovern.capabilities.configuration.guards import APPROVE
 from ssgovern.capabilities.rollouts import bodies, guards, limits, preflight, wording
-from ssgovern.capabilities.rollouts.judging.resources import RESOURCE_SIGNALS
 from ssgovern.capabilities.rollouts.ledger import StoredRollout, item_of
-from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
+from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, RolloutSetup
 from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.capabilities.rollouts.states import machine
+from ssgovern.capabilities.rollouts.waits import WaitKind
 from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
@@ -29,11 +29,7 @@ from ssgovern.model.names import place_options
 from ssgovern.sdk.rules.language.items import DocumentName, check_service
 from ssgovern.server.service.access import person_of
 from ssgovern.server.service.guards import Actor, Guard
-from ssgovern.wire.records import (
-    APPLY_VERSION_WITH_MARKS,
-    APPLY_VERSION_WITH_RESOURCE_SIGNALS,
-    APPLY_VERSION_WITH_SIGNS,
-)
+from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_SIGNS
 
 _WRITE_TRIES = 5
 _RECENT_MS = 86_400_000
@@ -53,21 +49,19 @@ class RolloutOperations:
         """Return a service's newest rollout. Raises NotFoundError."""
         return self._shown((await self._newest(key)).rollout)
 
-    async def history(self, key: ServiceKey) -> bodies.RolloutList:
+    async def history(self, key: ServiceKey) -> list[Rollout]:
         """Return the rollouts of a service."""
         if (found := await self._read(key)) is None:
-            return bodies.RolloutList(rollouts=[])
+            return []
         past = [e for e in await self._ledger.past(key) if e.number < found.rollout.number]
-        return bodies.RolloutList(rollouts=[*map(self._shown, (found.rollout, *past))])
+        return [*map(self._shown, (found.rollout, *past))]
 
-    async def recent(self, namespace: str, reach: Reach | None) -> bodies.RolloutList:
+    async def recent(self, namespace: str, reach: Reach | None) -> list[Rollout]:
         """Return the newest rollout of each service that had one in the last day."""
         check_name("namespace", namespace)
         since_ms = self._service.runtime.wall_ms() - _RECENT_MS
         found = await self._ledger.changed_since(namespace, since_ms)
-        return bodies.RolloutList(
-            rollouts=[self._shown(e) for e in found if reach is None or reach.matches(e.key)]
-        )
+        return [self._shown(e) for e in found if reach is None or reach.matches(e.key)]
 
     async def start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> Rollout:
         """Start a rollout, and wait a moment for callers to have its first rule.
@@ -98,39 +92,29 @@ class RolloutOperations:
         if found is not None and preflight.is_repeat(found.rollout, plan, instances):
             return found
         # A rollout that waits for a healthy instance of its winner must not keep a hotfix away.
-        if last is not None and not last.is_over and last.waits_for != "winner":
+        if last is not None and not last.is_over and last.wait.kind is not WaitKind.WINNER:
             raise RevisionConflictError(
                 f"rollout {last.number} of {key.service} is {last.state}: wait for it with "
                 f"`ss-govern rollout status {key.service} --wait"
                 f"{place_options(key.namespace, key.group)}`, or abort it"
             )
-        if last is not None and not last.is_tidy and plan.config:
+        if last is not None and not last.marks.is_tidy and plan.config:
             raise RevisionConflictError(
                 f"instances that lost rollout {last.number} of {key.service} still run: stop them"
             )
-        rollout = Rollout(
-            **key._asdict(),
-            number=1 if last is None else last.number + 1,
-            plan=plan,
-            author=self._caller,
-            comment=asked.comment,
-            started_ms=now_ms,
-            state="proposed",
-            since_ms=now_ms,
-            disabled={} if last is None else last.disabled,
-            weights={} if last is None else last.weights,
-            kept_out=[] if last is None else last.kept_out,
-            admitted=[] if last is None else last.admitted,
-            takeover=None if last is None else last.hold,
-        )
+        rollout = Rollout(*key, 1 if last is None else last.number + 1, plan, now_ms, now_ms)
+        rollout.setup = RolloutSetup(now_ms, self._caller, asked.comment)
+        if last is not None:
+            marks = last.marks._replace(cohort=[], last_cohort=[], is_tidy=False)
+            rollout.marks = marks._replace(takeover=last.hold)
         is_approved = await preflight.survey(rollout, last, instances, registry, service.observer)
         if plan.config:
             may_read = partial(self._may_read, key)
             await preflight.survey_readers(rollout, registry, service.observer, may_read)
-        if plan.ignore or rollout.is_alone:
-            self._check_upgraded("ignore a signal" if plan.ignore else "do without an old version")
-        if any(each.name in plan.ignore for each in RESOURCE_SIGNALS):
-            self._check_upgraded("ignore this signal", APPLY_VERSION_WITH_RESOURCE_SIGNALS)
+        for what, needed in plan.needed_upgrades():
+            self._check_upgraded(what, needed)
+        if rollout.is_alone:
+            self._check_upgraded("do without an old version")
         if is_approved or not service.config.is_protected(_item_of(key, plan)):
             machine.begin(rollout, now_ms, self._caller)
         else:
@@ -157,7 +141,7 @@ class RolloutOperations:
         with guard.admit(self._actor, key, right="read") as permit:
             rollout = await self._stored(obey)
             is_admitted = asked.command == "admit"
-            permit.detail = rollout.admitted[-1] if is_admitted else wording.title(rollout)
+            permit.detail = rollout.marks.admitted[-1] if is_admitted else wording.title(rollout)
         return rollout
 
     async def _stored(self, change: Callable[[], Awaitable[StoredRollout]]) -> Rollout:
@@ -193,7 +177,7 @@ class RolloutOperations:
                 "the service's rules need approval: let the version in with a rollout to it",
                 action="config-approve",
             )
-        if is_approval and person_of(self._caller) == person_of(rollout.author):
+        if is_approval and person_of(self._caller) == person_of(rollout.setup.author):
             raise PermissionDeniedError(
                 "somebody else has to approve your rollout", action="config-approve"
             )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from copy import copy
 from dataclasses import replace
 from itertools import pairwise
 
@@ -16,9 +17,11 @@ from ssgovern.capabilities.rollouts.model import (
     ALL,
     AWAITING_ROLLOUT,
     PROMOTED,
+    Alone,
     Rollout,
     RolloutPlan,
     RolloutWarning,
+    Running,
 )
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, alarms_named
 from ssgovern.capabilities.rollouts.states import steering, takeover
@@ -103,10 +106,10 @@ def is_repeat(last: Rollout, plan: RolloutPlan, instances: Sequence[Instance]) -
         return last.plan == plan
     if last.state not in PROMOTED or not plan.to or last.plan.to != plan.to:
         return False
-    versions = {each.version for each in steering.serving(last, instances)} - {*last.kept_out}
+    versions = {each.version for each in steering.serving(last, instances)} - {*last.marks.kept_out}
     if (hold := last.hold) and not hold.yielded_ms:
         versions &= {*hold.holds}
-    return plan.to in versions and (not last.is_tidy or versions == {plan.to})
+    return plan.to in versions and (not last.marks.is_tidy or versions == {plan.to})
 
 
 async def survey(
@@ -125,34 +128,39 @@ async def survey(
     if plan.config:
         if not running:
             raise NotFoundError(f"{rollout.service} has no healthy instance to try the item on")
-        rollout.old_instances = len(running)
+        rollout.fleet = rollout.fleet._replace(old_instances=len(running))
         is_approved = await _survey_item(rollout, registry)
     else:
         stored = await RuleStore(registry, rollout.group).stored(rollout.service)
         _survey_versions(rollout, last, instances, _take_over(rollout, stored, running))
-        rollout.is_grpc = any(e.metadata.get("protocol", "").lower() == "grpc" for e in instances)
+        is_grpc = any(each.metadata.get("protocol", "").lower() == "grpc" for each in instances)
+        rollout.setup = rollout.setup._replace(is_grpc=is_grpc)
         await _survey_callers(rollout, instances, stored, registry)
     if rollout.is_alone:
         # Only telemetry remembers a version that came without a rollout. It may be down too.
         with suppress(UnavailableError):
-            others = {each.version for each in instances} | {plan.to, *rollout.kept_out}
+            others = {each.version for each in instances} | {plan.to, *rollout.marks.kept_out}
             recent = {*await observer.versions(rollout)} - others
-            if recent.isdisjoint(rollout.old_versions):
-                rollout.old_versions = sorted({*rollout.old_versions, *recent})
+            if recent.isdisjoint(old := rollout.fleet.old_versions):
+                rollout.fleet = rollout.fleet._replace(old_versions=sorted({*old, *recent}))
         return is_approved
     if lanes := {each.metadata.get("lane", "") for each in instances} - {""}:
-        rollout.cautions["lanes"] = ", ".join(sorted(lanes)[:_NAMED_MAX])
+        rollout.caution("lanes", ", ".join(sorted(lanes)[:_NAMED_MAX]))
     await _survey_counts(rollout, instances, registry, observer)
     if plan.fail_on:
         await _survey_alarms(rollout, registry, observer)
     return is_approved
 
 
+def _warn(rollout: Rollout, warning: RolloutWarning) -> None:
+    rollout.setup = rollout.setup._replace(warnings=[*rollout.setup.warnings, warning])
+
+
 def _take_over(
     rollout: Rollout, stored: Sequence[StoredDocument], running: Sequence[Instance]
 ) -> Sequence[Instance]:
     """Take over from the team's route; return the instances but for other held-back versions."""
-    route = takeover.team_route(stored, rollout.started_ms)
+    route = takeover.team_route(stored, rollout.setup.started_ms)
     takeover.follow(rollout, route)
     if route is None:
         return running
@@ -173,8 +181,10 @@ async def survey_readers(
     # A port's client is called `orders (Nacos)` if its application is known.
     of_ports = {e.service for e in followers.subscribers if e.port and e.service != e.client_name}
     names = sorted({*of_ports, *await observer.readers(rollout)} - {rollout.service, ""})
-    rollout.readers = [*filter(may_read, names)][: limits.ROLLOUT_READERS_MAX]
-    rollout.unwatched = sorted({*names} - {*rollout.readers})[: limits.ROLLOUT_READERS_MAX]
+    readers = [*filter(may_read, names)][: limits.ROLLOUT_READERS_MAX]
+    unwatched = sorted({*names} - {*readers})[: limits.ROLLOUT_READERS_MAX]
+    rollout.setup = rollout.setup._replace(readers=readers)
+    rollout.evidence = rollout.evidence._replace(unwatched=unwatched)
 
 
 def _survey_versions(
@@ -182,25 +192,27 @@ def _survey_versions(
 ) -> None:
     to, has_won = rollout.plan.to, last is not None and last.state in PROMOTED
     lost = {
-        *rollout.kept_out,
-        *(last.old_versions if last and has_won and not last.is_tidy else ()),
+        *rollout.marks.kept_out,
+        *(last.fleet.old_versions if last and has_won and not last.marks.is_tidy else ()),
     }
     # A version that has lost is the old one only if it alone serves.
     serving = [each for each in running if each.version not in lost] or running
     if old := [each for each in serving if each.version != to]:
-        rollout.old_instances = count_processes(old)
-        rollout.old_versions = sorted({each.version for each in old})
-        if lost.issuperset(rollout.old_versions):
-            rollout.cautions["rejected"] = ""
+        versions, size = sorted({each.version for each in old}), count_processes(old)
+        rollout.fleet = rollout.fleet._replace(old_versions=versions, old_instances=size)
+        if lost.issuperset(versions):
+            rollout.caution("rejected")
         return
-    rollout.is_alone, size = True, 1
+    rollout.mode, size = Alone(), 1
     if last is not None and last.plan.to:
         # The old version's instances may have crashed, and so be listed no more.
-        rollout.old_versions = sorted({*([last.plan.to] if has_won else last.old_versions)} - {to})
-        size = last.instances_for(ALL) if has_won else last.old_instances
+        versions = sorted({*([last.plan.to] if has_won else last.fleet.old_versions)} - {to})
+        rollout.fleet = rollout.fleet._replace(old_versions=versions)
+        size = last.instances_for(ALL) if has_won else last.fleet.old_instances
     steering.note_old_versions(rollout, listed)
-    down = [e for e in listed if steering.takes_part(e) and e.version in rollout.old_versions]
-    rollout.old_instances = max(size, *map(count_processes, (down, serving)))
+    down = [e for e in listed if steering.takes_part(e) and e.version in rollout.fleet.old_versions]
+    size = max(size, *map(count_processes, (down, serving)))
+    rollout.fleet = rollout.fleet._replace(old_instances=size)
 
 
 async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
@@ -210,14 +222,15 @@ async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
         raise NotFoundError(
             f"no version of {name} is on trial: give the new one with --file", field="config"
         )
-    if rollout.old_instances < 2 and any(e not in ("confirm", ALL) for e in rollout.plan.steps):
+    has_shares = any(each not in ("confirm", ALL) for each in rollout.plan.steps)
+    if has_shares and rollout.fleet.old_instances < 2:
         raise InvalidArgumentError(
             f"{rollout.service} has only one instance, so there is no other to compare it with. "
             "Start a second one, or use --steps all to compare it with the time before the change",
             field="steps",
         )
-    rollout.new_config = trial.version
-    rollout.old_config = (await items.get(name, group=group, masked=True)).version
+    present = await items.get(name, group=group, masked=True)
+    rollout.setup = rollout.setup._replace(new_config=trial.version, old_config=present.version)
     followers = (await items.followers(name, group=group)).subscribers
     if rejecting := [each for each in followers if each.rejection]:
         raise RevisionConflictError(
@@ -225,8 +238,8 @@ async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
             f"of {name}: see `ss-govern config followers {name}"
             f"{place_options(rollout.namespace, rollout.group)}`"
         )
-    if (confirming := sum(bool(each.version) for each in followers)) < rollout.old_instances:
-        rollout.warnings.append(RolloutWarning(kind="unconfirmed", detail=str(confirming)))
+    if (confirming := sum(bool(each.version) for each in followers)) < rollout.fleet.old_instances:
+        _warn(rollout, RolloutWarning(kind="unconfirmed", detail=str(confirming)))
     return bool(trial.approved_by) and trial.audience.labels == {AWAITING_ROLLOUT: rollout.service}
 
 
@@ -236,7 +249,7 @@ async def _survey_callers(
     stored: Sequence[StoredDocument],
     registry: Registry,
 ) -> None:
-    store, name = RuleStore(registry, rollout.group), DocumentName.of_rollout(rollout.service)
+    store, name = (RuleStore(registry, rollout.group), DocumentName.of_rollout(rollout.service))
     if any(each.name == name and not each.is_of_rollout for each in stored):
         raise RevisionConflictError(
             f"the document {name.title} is reserved for rollouts: give yours another `part`"
@@ -244,11 +257,11 @@ async def _survey_callers(
     if rollout.is_alone:
         return
     documents = [each.document for each in stored if each.document and not each.is_of_rollout]
-    rollout.has_mixed_rule = any(_mixes_versions(e) for each in documents for e in each.rules)
+    is_mixed = any(_mixes_versions(e) for each in documents for e in each.rules)
+    rollout.setup = rollout.setup._replace(has_mixed_rule=is_mixed)
     share = next(each for each in rollout.plan.steps if each != "confirm")
-    first = rollout.model_copy(
-        update={"state": "shifting", "percent": share, "until_ms": rollout.started_ms}
-    )
+    first = copy(rollout)
+    first.phase = Running("shifting", share, until_ms=rollout.setup.started_ms)
     try:
         checked = await store.check(steering.route_text(first))
         _check_not_hidden(checked.document, documents)
@@ -275,7 +288,7 @@ async def _survey_callers(
         in_dubbo = [each for each in ports if each in ("port nacos", "port zookeeper")]
         documents = [checked.document, *documents]
         if in_dubbo and await _reaches_dubbo(rollout, instances, documents, registry):
-            rollout.cautions["dubbo"] = ", ".join(in_dubbo)
+            rollout.caution("dubbo", ", ".join(in_dubbo))
             # Without other callers, these are still recorded, because they confirm no change.
             named = [*(each for each in ports if each not in in_dubbo), *named] or in_dubbo
         else:
@@ -283,7 +296,7 @@ async def _survey_callers(
     if named:
         more = f" (+{len(named) - _NAMED_MAX})" if len(named) > _NAMED_MAX else ""
         detail = ", ".join(named[:_NAMED_MAX]) + more
-        rollout.warnings.append(RolloutWarning(kind="callers", detail=detail))
+        _warn(rollout, RolloutWarning(kind="callers", detail=detail))
 
 
 async def _reaches_dubbo(
@@ -303,7 +316,7 @@ async def _reaches_dubbo(
         if await has_namesake(registry, [e.key for e in listed if e.service == rollout.service]):
             return False
     # The first step's rule ends at `started_ms`.
-    rules = rules_for(rollout.service, documents, rollout.started_ms // 1000 - 1)
+    rules = rules_for(rollout.service, documents, rollout.setup.started_ms // 1000 - 1)
     return all(rule.document != documents[0].title for rule, _ in dubbo.obstacles(rules))
 
 
@@ -329,7 +342,7 @@ def _mixes_versions(rule: Rule) -> bool:
 async def _survey_counts(
     rollout: Rollout, instances: Sequence[Instance], registry: Registry, observer: Observer
 ) -> None:
-    now_ms, roster = rollout.started_ms, Roster()
+    now_ms, roster = rollout.setup.started_ms, Roster()
     roster.update(instances)
     since_ms = aligned(now_ms - _RECENT_MS)
     try:
@@ -338,20 +351,21 @@ async def _survey_counts(
         failure = UnavailableError(f"a rollout needs call counts: {error.message}")
         failure.retry = Retry.NEVER
         raise failure from None
-    rollout.is_proxied = any(each.is_proxied for each in counts)
+    is_proxied, has_calls = any(e.is_proxied for e in counts), any(map(has_incoming_calls, counts))
+    rollout.evidence = rollout.evidence._replace(is_proxied=is_proxied, has_calls=has_calls)
     if any(each.whole for each in counts):
-        rollout.cautions["apportioned"] = ""
-    rollout.has_calls = any(map(has_incoming_calls, counts))
-    if rollout.has_calls:
+        rollout.caution("apportioned")
+    if has_calls:
         return
     subscribers = (await registry.subscribers(rollout.service, group=rollout.group)).subscribers
     callers = [each for each in subscribers if each.client_name != NODE_CLIENT_NAME]
-    rollout.has_callers = bool(callers) or any(e.kind == "callers" for e in rollout.warnings)
-    rollout.is_worker = not rollout.has_callers
+    has_callers = bool(callers) or any(e.kind == "callers" for e in rollout.setup.warnings)
+    rollout.setup = rollout.setup._replace(has_callers=has_callers)
+    rollout.evidence = rollout.evidence._replace(is_worker=not has_callers)
     if not any(each.old.total for each in counts):
-        rollout.warnings.append(RolloutWarning(kind="no-calls"))
+        _warn(rollout, RolloutWarning(kind="no-calls"))
     if nameless := [e.address for e in callers if e.client_name.startswith(_NO_NAME)]:
-        rollout.cautions["nameless"] = ", ".join(nameless[:_NAMED_MAX])
+        rollout.caution("nameless", ", ".join(nameless[:_NAMED_MAX]))
 
 
 async def _survey_alarms(rollout: Rollout, registry: Registry, observer: Observer) -> None:

@@ -45,7 +45,7 @@ class ProcessReader:
     async def read(self, rollout: Rollout, roster: Roster, now_ms: int) -> VersionProcesses:
         """Add new samples, and return all. After an error, the next call goes on from there."""
         oldest_ms = now_ms - limits.ROLLOUT_HISTORY_MS
-        first_ms = max(rollout.started_ms - limits.ROLLOUT_BASELINE_MS, oldest_ms)
+        first_ms = max(rollout.setup.started_ms - limits.ROLLOUT_BASELINE_MS, oldest_ms)
         self._through_ms = max(self._through_ms, first_ms // _STEP_MS * _STEP_MS)
         complete_ms = (now_ms - limits.ROLLOUT_LAG_MS) // _STEP_MS * _STEP_MS
         while self._through_ms < complete_ms:
@@ -59,9 +59,9 @@ class ProcessReader:
                 del self._series[name, version]
                 self._limits.pop(name, None)
             # A process of an earlier attempt must not count against this one.
-            elif version == rollout.plan.to and last_ms >= rollout.started_ms:
+            elif version == rollout.plan.to and last_ms >= rollout.setup.started_ms:
                 new.append(ProcessFigures(name, series, self._limits.get(name, 0)))
-            elif version in rollout.old_versions:
+            elif version in rollout.fleet.old_versions:
                 old.append(ProcessFigures(name, series))
         return VersionProcesses(new, old)
 

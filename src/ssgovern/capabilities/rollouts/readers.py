@@ -6,6 +6,8 @@ another driver reads the counts again.
 
 from __future__ import annotations
 
+from copy import copy
+
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import baseline
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
@@ -35,7 +37,8 @@ class ReaderWatch:
         first_ms = aligned(next(each.time_ms for each in rollout.events if each.percent == ALL))
         if complete_ms < first_ms:
             return
-        for name in sorted(rollout.readers, key=lambda e: known[e].through_ms if e in known else 0):
+        readers = rollout.setup.readers
+        for name in sorted(readers, key=lambda e: known[e].through_ms if e in known else 0):
             if name not in known:
                 since_ms = first_ms - limits.ROLLOUT_READ_MS
                 before = await self._counts(rollout, name, since_ms, first_ms)
@@ -50,5 +53,6 @@ class ReaderWatch:
     async def _counts(
         self, rollout: Rollout, reader: str, since_ms: int, until_ms: int
     ) -> list[Interval]:
-        as_reader = rollout.model_copy(update={"service": reader})
+        as_reader = copy(rollout)
+        as_reader.service = reader
         return await self._observer.counts(as_reader, Roster(), since_ms, until_ms)

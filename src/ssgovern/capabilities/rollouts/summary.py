@@ -122,15 +122,15 @@ def route_rows(rollout: Rollout, language: Language = "en") -> list[list[str]]:
 
 def notes(rollout: Rollout, language: Language = "en") -> list[str]:
     """Return what a person must know after a verdict. After a promotion: what was not judged."""
-    named = _TEXTS["alarms"].of(language).format(", ".join(rollout.alarms))
-    return [named] * bool(rollout.alarms) + _notes(rollout, language)
+    named = _TEXTS["alarms"].of(language).format(", ".join(rollout.report.alarms))
+    return [named] * bool(rollout.report.alarms) + _notes(rollout, language)
 
 
 def _notes(rollout: Rollout, language: Language) -> list[str]:
     if rollout.still_serves:
         return [_TEXTS["serving"].of(language).format(old=wording.old_name(rollout, language))]
     if rollout.state not in PROMOTED:
-        is_running = rollout.is_worker and rollout.plan.to and not rollout.is_tidy
+        is_running = rollout.evidence.is_worker and rollout.plan.to and not rollout.marks.is_tidy
         if is_running:
             return [_sentence(wording.stop_them(rollout, language), language)]
         if (verdict := rollout.verdict) and (verdict.caller or verdict.sign == "slow"):
@@ -144,14 +144,14 @@ def _notes(rollout: Rollout, language: Language) -> list[str]:
         for e in sorted(_routes(rollout), key=lambda each: (each.new.calls, -each.old.calls))
         if e.new.calls < _HARDLY_CALLS
     ]
-    has_only_logs = rollout.is_worker and not tally.new.calls
+    has_only_logs = rollout.evidence.is_worker and not tally.new.calls
     withdrawals = (each for each in rollout.events if each.state == "withdrawn" or each.sign)
     strike = next(
         (each for each in withdrawals if each.cause != "unjudged" and not each.caller), None
     )
     callers = rollout.caller_watch.worse if rollout.caller_watch else []
     details = {
-        "critical": wording.alarm_names(rollout.critical, language),
+        "critical": wording.alarm_names(rollout.evidence.critical, language),
         "callers": _listed([wording.caller_name(each, language) for each in callers], language),
         "ignored-callers": comma.join(rollout.plan.ignore_callers),
         "struck": strike and wording.event(rollout, strike, language),
@@ -166,7 +166,7 @@ def _notes(rollout: Rollout, language: Language) -> list[str]:
         "never": True,
     }
     names = {"new": wording.new_name(rollout, language), "service": rollout.service}
-    gaps = [each for each in _GAPS if each in rollout.cautions]
+    gaps = [each for each in _GAPS if each in rollout.report.cautions]
     sentences = [wording.caveat(rollout, tally.new.summary(), language)]
     sentences += [wording.warning(rollout, each, language) for each in gaps]
     sentences.append(wording.readers(rollout, language))

@@ -11,15 +11,15 @@ from ssgovern.capabilities.rollouts.judging.resources import RESOURCE_SIGNALS
 from ssgovern.capabilities.rollouts.judging.signals import COUNTED, FINDINGS
 from ssgovern.capabilities.rollouts.judging.tally import CallSummary
 from ssgovern.capabilities.rollouts.model import (
-    ALARM_WAIT,
     ALL,
     PROMOTED,
     Cause,
     CriticalAlarm,
+    Decided,
     Rollout,
     RolloutEvent,
-    Wait,
 )
+from ssgovern.capabilities.rollouts.waits import WaitKind
 from ssgovern.capabilities.telemetry.changes.bodies import command_line
 from ssgovern.model import ServiceKey
 
@@ -122,141 +122,6 @@ _LOST_ROUTE = Text(
     "{new} no longer serves the route {detail}, and answers more unknown paths with 4xx than {old}",
     "{new} 不再提供路由 {detail}，对未知路径返回的 4xx 也多于 {old}",
 )
-_WAITS: dict[Wait, Text] = {
-    "": Text("", ""),
-    "approval": Text("a second person has to approve the rollout", "需要另一人批准"),
-    "instances": Text(
-        "waiting for instances of {new}: {running} of {wanted} are healthy",
-        "等待 {new} 的实例：需要 {wanted} 个，{running} 个健康",
-    ),
-    "callers": Text(
-        "waiting for callers to acknowledge the change{named}", "等待调用方确认变更{named}"
-    ),
-    "cohort": Text(
-        "no program on {detail} has loaded {new} yet: its SDK may be too old",
-        "{detail} 上没有程序采用 {new}：其 SDK 可能过旧",
-    ),
-    "counts": Text(
-        "the step cannot pass while call counts are unavailable: {detail}",
-        "读不到调用统计，这一步无法通过：{detail}",
-    ),
-    "calls": Text(
-        "waiting for calls to both versions: {new} has had {calls} of the {enough} that it"
-        " needs, and {old} has had {old_calls}",
-        "等待两个版本的调用：{new} 需要 {enough} 次，已有 {calls} 次；{old} 已有 {old_calls} 次",
-    ),
-    "doubt": Text(
-        "the comparison of {new} with {old} is not conclusive, so the step waits for more calls",
-        "{new} 与 {old} 的比较尚无定论，这一步会等到有更多调用再判定",
-    ),
-    "time": Text("", ""),
-    "winner": Text(
-        "{winner} has no healthy instance, so {loser} gets all calls and must keep running. "
-        "Start an instance of {winner}, or run `ss-govern rollout promote` to stop waiting",
-        "{winner} 没有健康实例，全部调用都到了 {loser}，因此不能停止它。"
-        "请启动 {winner} 的实例，或执行 `ss-govern rollout promote` 不再等待",
-    ),
-}
-_LACKS = {
-    "critical": Text(
-        "a critical alarm began during the rollout: {detail}. The rollout stays at this step until "
-        "the alarm ends. To continue now, run `ss-govern rollout promote`",
-        "发布期间出现了严重告警：{detail}。告警结束之前，发布会停在这一步。"
-        "要立即继续，请执行 `ss-govern rollout promote`",
-    ),
-    "gaps": Text(
-        "a collector refused requests or was missing, so that time does not count towards the "
-        "step. See `ss-govern telemetry status`",
-        "有采集器拒绝过请求或曾经缺席，那段时间不计入这一步。请查看 `ss-govern telemetry status`",
-    ),
-    "warming": Text(
-        "{new} is slow, but may be warming up, so the step waits to see whether it gets faster",
-        "{new} 较慢，但可能正在预热，这一步会继续观察它是否变快",
-    ),
-    "caller-counts": Text("waiting for the call counts of the callers", "正在等待调用方的调用统计"),
-    "caller-doubt": Text(
-        "the step waits for more calls, to rule out that {new} harms a caller",
-        "这一步在等待更多调用，以排除 {new} 影响调用方的可能",
-    ),
-    "caller-recovery": Text(
-        "waiting up to 5 minutes to see whether the caller recovers without {new}. To continue "
-        "without judging that caller, run `ss-govern rollout promote`",
-        "正在观察撤回 {new} 后调用方是否恢复，最多 5 分钟。"
-        "要不再评判该调用方并继续，请执行 `ss-govern rollout promote`",
-    ),
-    "caller-again": Text(
-        "callers have got worse in several tries of {new}, so it is not tried again. "
-        "Run `ss-govern rollout abort`, or accept this with `ss-govern rollout promote`",
-        "{new} 的多次尝试都伴随调用方变差，因此不再重试。"
-        "请执行 `ss-govern rollout abort`，或用 `ss-govern rollout promote` 接受这一状况",
-    ),
-    "unfollowed": Text(
-        "no program follows the item, so {new} is not being tried. Programs that read it only "
-        "at start need a restart. To continue, run `ss-govern rollout promote`",
-        "没有程序监听该配置项，因此 {new} 没有得到试用。只在启动时读取它的程序需要重启。"
-        "要继续，请执行 `ss-govern rollout promote`",
-    ),
-    "readers": Text(
-        "waiting for more calls to the other services that read the item",
-        "正在等待读取该配置项的其他服务的更多调用",
-    ),
-    "both": Text(
-        "the step waits for more calls, to rule out that {new} harms the whole service",
-        "这一步在等待更多调用，以排除 {new} 影响整个服务的可能",
-    ),
-    "recovery": Text(
-        "waiting to see whether the service recovers without {new}",
-        "正在观察撤回 {new} 后服务是否恢复",
-    ),
-    "unrecovered": Text(
-        "the service has not recovered without {new}. This is an outage, or {new} has done "
-        "lasting damage. The rollout continues after a recovery. To continue now, with the "
-        "present state as the baseline, run `ss-govern rollout promote`",
-        "撤回 {new} 后服务仍未恢复。这可能是一次故障，也可能是 {new} 造成了持续的损害。"
-        "服务恢复后发布会继续。要以当前状态为基线立即继续，请执行 `ss-govern rollout promote`",
-    ),
-    "harmed-again": Text(
-        "the whole service has got worse in three tries of {new}, so it is not tried again. "
-        "Run `ss-govern rollout abort`, or accept this with `ss-govern rollout promote`",
-        "{new} 的三次尝试都伴随整个服务变差，因此不再重试。"
-        "请执行 `ss-govern rollout abort`，或用 `ss-govern rollout promote` 接受这一状况",
-    ),
-    "ejected": Text(
-        "callers have ejected {old}, so the step waits until both versions can be compared again",
-        "调用方摘除了 {old}，这一步会等到两个版本能够再次比较",
-    ),
-    "idle": Text(
-        "{new} finishes no jobs, while {old} does. Its instances may hang, or the queue may "
-        "give them none. If they hang, run `ss-govern rollout abort` and stop them. "
-        "To continue without a comparison, run `ss-govern rollout promote`",
-        "{old} 仍在完成任务，{new} 却没有。它的实例可能已经卡住，也可能是队列没有分给它们任务。"
-        "如果已经卡住，请执行 `ss-govern rollout abort` 并停止它们。"
-        "要不经评判继续，请执行 `ss-govern rollout promote`",
-    ),
-    "nothing": Text(
-        "there is nothing to judge {new} by: no calls, no consumer spans and hardly any log "
-        "lines with its version have arrived. Send spans with OpenTelemetry, or start it with "
-        "`ss-govern run --version`, which sends its output as logs. "
-        "To continue without a comparison, run `ss-govern rollout promote`",
-        "没有可以评判 {new} 的依据：没有收到调用和消费者 span，也几乎没有带该版本的日志。"
-        "请用 OpenTelemetry 发送 span，或用 `ss-govern run --version` 启动它以上报其输出。"
-        "要不经评判继续，请执行 `ss-govern rollout promote`",
-    ),
-}
-_ALARM_WAITS = {
-    "pending": Text(
-        "the alarm {detail} is pending, so the step waits until it fires or is ok",
-        "告警 {detail} 的条件已满足，这一步会等到它触发或恢复正常",
-    ),
-    "unread": Text(
-        "the step waits for a current reading of the alarm {detail}: see `ss-govern alarms list`",
-        "这一步在等待告警 {detail} 的最新读数：请查看 `ss-govern alarms list`",
-    ),
-}
-_ROUTE_IN_DOUBT = Text(
-    "the comparison on the route {detail} is not conclusive, so the step waits for more calls",
-    "路由 {detail} 上的比较尚无定论，这一步会等待该路由的更多调用",
-)
 _STOP_THEM = Text(
     "stop the instances of {new} now, because they keep processing jobs while they run",
     "请立即停止 {new} 的实例，因为它们只要还在运行就会继续处理任务",
@@ -302,10 +167,6 @@ _ON_HOLD = Text(
 _PASSED = Text("step passed", "本步已通过")
 _TIMES = {
     "withdrawn": Text("the step will be tried again after a pause", "暂停一段时间后会重试这一步"),
-    "retiring": Text(
-        "waiting {grace} s (--grace) for callers that may still use {loser}",
-        "等待 {grace} 秒（--grace），因为可能还有调用方在使用 {loser}",
-    ),
     "judging": Text("this step lasts at least {step} s", "这一步至少持续 {step} 秒"),
     "watching": Text(
         "keep {old} running in case of a rollback: this step lasts at least {watch} s",
@@ -439,15 +300,15 @@ def state(rollout: Rollout | RolloutEvent, language: Language = "en") -> str:
 
 def new_name(rollout: Rollout, language: Language = "en") -> str:
     """Name the new version."""
-    return rollout.plan.to or _item_version(rollout.new_config, language)
+    return rollout.plan.to or _item_version(rollout.setup.new_config, language)
 
 
 def old_name(rollout: Rollout, language: Language = "en") -> str:
     """Name the old version."""
     if rollout.plan.config:
-        return _item_version(rollout.old_config, language)
+        return _item_version(rollout.setup.old_config, language)
     unnamed = Text("the old version", "旧版本").of(language)
-    return ", ".join(each or unnamed for each in rollout.old_versions) or unnamed
+    return ", ".join(each or unnamed for each in rollout.fleet.old_versions) or unnamed
 
 
 def _item_version(number: int, language: Language) -> str:
@@ -505,13 +366,13 @@ def alarm_names(alarms: Sequence[CriticalAlarm], language: Language) -> str:
 
 def time_left(rollout: Rollout, now_ms: int) -> str:
     """Say how long the present step and the whole rollout take at least; empty if unknown."""
-    plan, is_all = rollout.plan, rollout.percent == ALL
-    if rollout.is_decided and rollout.waits_for == "time":
-        return f"{_span(rollout.acknowledged_ms + 1000 * plan.grace_s - now_ms)} left"
+    plan, phase = rollout.plan, rollout.phase
+    if isinstance(phase, Decided) and rollout.wait.kind is WaitKind.TIME:
+        return f"{_span(phase.acknowledged_ms + 1000 * plan.grace_s - now_ms)} left"
     if rollout.state not in ("judging", "watching") or rollout.is_on_hold or rollout.awaits_alarm:
         return ""
-    step_s = plan.watch_s if is_all and not rollout.is_alone else plan.step_s
-    step_ms = max(0, rollout.shifted_ms + 1000 * step_s + limits.ROLLOUT_LAG_MS - now_ms)
+    end_ms = rollout.shifted_ms + 1000 * rollout.shortest_s + limits.ROLLOUT_LAG_MS
+    step_ms = max(0, end_ms - now_ms)
     later = [each for each in plan.steps[rollout.step + 1 :] if each != "confirm"]
     later_s = sum(plan.watch_s if each == ALL else plan.step_s for each in later)
     later_s += 0 if rollout.is_alone or plan.config else plan.grace_s
@@ -527,7 +388,8 @@ def _span(time_ms: int) -> str:
 def why_unjudged(rollout: Rollout) -> str:
     """Return why a promoted version was not judged. Older nodes stored no reason."""
     is_unjudged = rollout.is_alone and rollout.baseline is None
-    return rollout.unjudged or "no-baseline" * is_unjudged
+    stored = rollout.phase.unjudged if isinstance(rollout.phase, Decided) else ""
+    return stored or ("no-baseline" if is_unjudged else "")
 
 
 def _serving(happened: RolloutEvent) -> Text:
@@ -562,14 +424,15 @@ def change(rollout: Rollout, happened: RolloutEvent, language: Language = "en") 
 
 def warnings(rollout: Rollout, language: Language = "en") -> list[str]:
     """Word what limits a rollout, until its verdict."""
-    found = {each.kind: each.detail for each in rollout.warnings} | rollout.cautions
+    found: dict[str, str] = {each.kind: each.detail for each in rollout.setup.warnings}
+    found |= rollout.report.cautions
     if "dubbo" in found and found["dubbo"] == found.get("callers"):
         del found["callers"]
     if rollout.plan.by == "weights" and "callers" in found:
         found["weights"] = found.pop("callers")
     if rollout.is_alone:
         found["alone"] = ""
-    if rollout.is_worker:
+    if rollout.evidence.is_worker:
         found["worker"] = ""
     known = [] if rollout.is_decided else [each for each in _WARNINGS if each in found]
     return [_filled(_WARNINGS[each], rollout, language, found[each]) for each in known]
@@ -577,7 +440,7 @@ def warnings(rollout: Rollout, language: Language = "en") -> list[str]:
 
 def kept_out(rollout: Rollout, language: Language = "en") -> str:
     """Say which versions get no calls, and how to let one in."""
-    if not (out := rollout.kept_out):
+    if not (out := rollout.marks.kept_out):
         return ""
     command = command_line(rollout.key, "rollout admit", rollout.service, out[-1])
     return _KEPT_OUT.of(language).format(names=", ".join(reversed(out)), command=command)
@@ -585,7 +448,7 @@ def kept_out(rollout: Rollout, language: Language = "en") -> str:
 
 def hold(rollout: Rollout, language: Language = "en") -> str:
     """Say what has become of the team's own route; empty if it has none."""
-    if (taken := rollout.takeover) is None:
+    if (taken := rollout.marks.takeover) is None:
         return ""
     how = "steers" if rollout.hold is None else "yields" if taken.yielded_ms else "holds"
     return _TAKEOVER[how].of(language).format(rule=taken.rule, held=", ".join(taken.holds))
@@ -593,8 +456,8 @@ def hold(rollout: Rollout, language: Language = "en") -> str:
 
 def readers(rollout: Rollout, language: Language = "en") -> str:
     """Name the other services that follow the item."""
-    watched = [each for each in rollout.readers if each not in rollout.unwatched]
-    pairs = zip(_READERS, (watched, rollout.unwatched), strict=True)
+    watched = [each for each in rollout.setup.readers if each not in rollout.evidence.unwatched]
+    pairs = zip(_READERS, (watched, rollout.evidence.unwatched), strict=True)
     return SEMICOLON.of(language).join(e.of(language).format(", ".join(n)) for e, n in pairs if n)
 
 
@@ -610,7 +473,7 @@ def stall(rollout: Rollout, language: Language = "en") -> str:
         return text.of(language).format(name, share)
     if rollout.awaits_callers and (harms := [each for each in rollout.events if each.caller]):
         return change(rollout, harms[-1], language)
-    if rollout.waits_for in ("counts", "calls", "doubt"):
+    if rollout.wait.kind.category in ("counts", "calls", "doubt"):
         text = Text("{} cannot be judged at {}", "{} 在 {} 时无法评判")
         return text.of(language).format(name, share)
     return Text(f"{name} is stalled at {share}", f"{name} 停在了 {share}").of(language)
@@ -634,34 +497,26 @@ def signal_counts(calls: CallSummary, language: Language = "en") -> list[str]:
 
 def waiting(rollout: Rollout, language: Language = "en") -> str:
     """Say what the rollout waits for, or what is left to do."""
-    if rollout.problem:
-        return rollout.problem
-    is_comparing = not rollout.is_decided and rollout.percent != ALL
-    if is_comparing and rollout.running_new and not (rollout.running_old or rollout.is_alone):
+    if rollout.report.problem:
+        return rollout.report.problem
+    is_comparing = not (rollout.is_decided or rollout.is_alone) and rollout.percent != ALL
+    if is_comparing and rollout.fleet.running_new and not rollout.fleet.running_old:
         return _filled(_ALONE, rollout, language, "")
     if rollout.is_on_hold:
         return _filled(_ON_HOLD, rollout, language, "")
-    texts = _WAITS[rollout.waits_for]
+    (kind, subject), texts = rollout.wait, rollout.wait.kind.text
     if rollout.must_be_stopped:
         texts = _STOP_THEM
-    elif rollout.waits_for == "calls" and rollout.waits_detail.startswith(ALARM_WAIT):
-        doubt, _, alarm = rollout.waits_detail.removeprefix(ALARM_WAIT).partition(" ")
-        return _filled(_ALARM_WAITS[doubt], rollout, language, alarm)
     elif rollout.awaits_alarm:
-        names = alarm_names(rollout.holding_alarms, language)
-        return _filled(_LACKS["critical"], rollout, language, names)
-    elif rollout.waits_for == "calls":
-        texts = _LACKS.get(rollout.waits_detail, texts)
-    elif rollout.waits_for == "doubt" and rollout.waits_detail:
-        texts = _ROUTE_IN_DOUBT
-    elif rollout.waits_for == "time":
+        subject = alarm_names(rollout.holding_alarms, language)
+    elif kind is WaitKind.TIME:
         is_judging = rollout.is_alone and rollout.state == "watching"
-        texts = _TIMES.get("judging" if is_judging else rollout.state, _TIMES["retiring"])
+        texts = _TIMES.get("judging" if is_judging else rollout.state, texts)
     elif rollout.state in _ENDS and not (
-        rollout.is_over and (rollout.is_tidy or rollout.plan.config)
+        rollout.is_over and (rollout.marks.is_tidy or rollout.plan.config)
     ):
         texts = _ENDS[rollout.state]
-    return _filled(texts, rollout, language, rollout.waits_detail).rstrip()
+    return _filled(texts, rollout, language, subject).rstrip()
 
 
 def counts(
@@ -708,7 +563,7 @@ def old_side(rollout: Rollout, old: CallSummary, language: Language = "en") -> s
 def caveat(rollout: Rollout, new: CallSummary, language: Language = "en") -> str:
     """Say what so few calls could not have shown."""
     name, share = new_name(rollout, language), f"{100 * new.failing_at_most:.2g}"
-    if (rollout.is_alone or rollout.is_worker) and not new.calls:
+    if (rollout.is_alone or rollout.evidence.is_worker) and not new.calls:
         return ""
     if new.failing_at_most > 0.9 and new.failed < new.calls / 2 + 1:
         texts = Text(
@@ -767,9 +622,9 @@ def _filled(texts: Text, rollout: Rollout, language: Language, detail: str) -> s
         detail=detail,
         named=detail and COLON.of(language) + detail,
         namespace=rollout.namespace,
-        running=rollout.running_new,
+        running=rollout.fleet.running_new,
         wanted=rollout.wanted_new,
-        calls=rollout.tally.compared_calls - rollout.step_from_calls,
+        calls=rollout.step_calls,
         enough=plan.calls,
         old_calls=rollout.tally.old.calls,
         step=plan.step_s,

@@ -20,6 +20,7 @@ from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observer import Roster, TelemetryObserver
+from ssgovern.capabilities.rollouts.record import RolloutRecord, state_of
 from ssgovern.capabilities.telemetry.answers import MissingCollector
 from ssgovern.capabilities.telemetry.queries import QUERIES, SignsQuery, VersionsQuery
 from ssgovern.collector.federation import parse_question
@@ -45,7 +46,7 @@ def judged(stores: Stores, *instances: Instance, **fields: Any) -> Interval:
 
     names = {"namespace": "default", "group": "default", "service": "orders", "state": "judging"}
     given = {"plan": RolloutPlan(to="v2"), "old_versions": ["v1"], **names, **fields}
-    rollout = Rollout(number=1, started_ms=0, since_ms=0, **given)
+    rollout = state_of(RolloutRecord(number=1, started_ms=0, since_ms=0, **given))
     roster, telemetry = Roster(), SimpleNamespace(ask=ask)
     roster.update(instances)
     observer = TelemetryObserver(telemetry, None, lambda: NOW_MS)  # type: ignore[arg-type]

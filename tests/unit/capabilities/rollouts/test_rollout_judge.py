@@ -15,9 +15,10 @@ from ssgovern.capabilities.rollouts.commands import progress
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
+from ssgovern.capabilities.rollouts.model import Proposed, Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observer import TelemetryObserver
 from ssgovern.capabilities.rollouts.preflight import completed
+from ssgovern.capabilities.rollouts.record import RolloutRecord, record_of, state_of
 from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.sdk.configuration.limits import CONFIG_CONTENT_BYTES_MAX
@@ -61,8 +62,8 @@ class Release:
             if self.rollout.state != "proposed":
                 seen = Seen(self.now_ms, 1, 1, None, self._intervals)
                 machine.advance(self.rollout, seen)
-            stored = self.rollout.model_dump_json(exclude_defaults=True)
-            self.rollout = Rollout.model_validate_json(stored)
+            stored = record_of(self.rollout).model_dump_json(exclude_defaults=True)
+            self.rollout = state_of(RolloutRecord.model_validate_json(stored))
             assert all(wording.waiting(self.rollout, each) is not None for each in LANGUAGES)
         return self.rollout.state, self.rollout.percent
 
@@ -129,7 +130,7 @@ def test_the_figures_of_a_rollback_begin_with_its_sign(routes: list[str]) -> Non
 
 def test_with_all_traffic_at_once_routes_are_compared_with_the_time_before() -> None:
     run = Release(steps=[100], watch_s=600)
-    run.rollout.state = "proposed"
+    run.rollout.phase = Proposed()
     run.serve(300, {})
     machine.begin(run.rollout, run.now_ms, "ann")
     run.serve(200, {"GET /export": "4xx"})
@@ -237,7 +238,7 @@ def test_a_rollout_with_too_many_routes_fits_its_item_and_says_so() -> None:
     routes = {name: RouteCalls(name, calls, calls) for name in names}
     run.play(30, lambda: Interval(run.now_ms, calls, calls, routes))
     assert run.rollout.tally.has_more_routes
-    stored = run.rollout.model_dump_json(exclude_defaults=True).encode()
+    stored = record_of(run.rollout).model_dump_json(exclude_defaults=True).encode()
     assert len(stored) < 0.75 * CONFIG_CONTENT_BYTES_MAX
 
 
@@ -245,11 +246,12 @@ def test_a_watch_that_an_older_node_has_stored_goes_on() -> None:
     run = Release(steps=[50], watch_s=600)
     assert run.serve(200, {}, has_routes=False) == ("watching", 100)
     newer = {"passed", "routes", "routes_from_ms", "old_seen_ms", "uncompared"}
-    run.rollout = Rollout.model_validate(
-        run.rollout.model_dump(exclude={"has_calls": True, "is_worker": True, "tally": newer})
+    older = record_of(run.rollout).model_dump(
+        exclude={"has_calls": True, "is_worker": True, "tally": newer}
     )
+    run.rollout = state_of(RolloutRecord.model_validate(older))
     assert run.serve(900, {}) == ("retiring", 100)
-    assert not run.rollout.is_worker
+    assert not run.rollout.evidence.is_worker
 
 
 def test_waiting_prints_each_reason_once_in_a_step(
@@ -259,9 +261,12 @@ def test_waiting_prints_each_reason_once_in_a_step(
     run = Release()
     run.serve(40, {})
     waits = ("doubt", "calls", "doubt", "calls", "doubt", "counts", "counts", "calls")
-    states = [run.rollout.model_copy(update={"waits_for": e}, deep=True) for e in waits]
+    states = [
+        state_of(record_of(run.rollout).model_copy(update={"waits_for": e}, deep=True))
+        for e in waits
+    ]
     run.serve(3_000, {})
-    states.append(run.rollout.model_copy(update={"state": "done"}))
+    states.append(state_of(record_of(run.rollout).model_copy(update={"state": "done"})))
 
     async def newest(_operation: str) -> Rollout:
         return states.pop(0)
@@ -378,5 +383,5 @@ def test_a_worker_with_nothing_to_judge_by_says_so_within_two_minutes() -> None:
 def test_a_service_with_callers_does_not_pass_on_its_logs() -> None:
     """Its calls may be missing from the counts."""
     run = Release()
-    run.rollout.has_callers = True
+    run.rollout.setup = run.rollout.setup._replace(has_callers=True)
     assert run.steadily(900, logging(0), logging(0)) == ("judging", 5)

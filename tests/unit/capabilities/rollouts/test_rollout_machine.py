@@ -21,10 +21,21 @@ from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, calle
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import CriticalAlarm, Rollout, RolloutPlan, RolloutWarning
+from ssgovern.capabilities.rollouts.model import (
+    Alone,
+    CriticalAlarm,
+    Decided,
+    Rollout,
+    RolloutPlan,
+    RolloutWarning,
+    Running,
+)
 from ssgovern.capabilities.rollouts.preflight import completed
+from ssgovern.capabilities.rollouts.record import RolloutRecord, record_of, state_of
 from ssgovern.capabilities.rollouts.states import machine, steering
 from ssgovern.capabilities.rollouts.step_parser import read_steps
+from ssgovern.capabilities.rollouts.view import view_of
+from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmFacts,
@@ -82,12 +93,12 @@ class Run:
 def test_a_good_version_passes_every_step_and_the_old_one_keeps_its_size() -> None:
     run = Run()
     assert run.wait(1_000) == ("watching", 100)
-    assert (run.rollout.wanted_new, run.rollout.wanted_old) == (2, 2)
-    assert run.wait(400, behind=("callers", "web")) == ("retiring", 100)
+    assert (run.rollout.wanted_new, run.rollout.fleet.wanted_old) == (2, 2)
+    assert run.wait(400, behind=Wait(WaitKind.CALLERS, "web")) == ("retiring", 100)
     assert run.wait(80) == ("retiring", 100)
-    assert run.rollout.wanted_old == 2
+    assert run.rollout.fleet.wanted_old == 2
     assert run.wait(30) == ("done", 100)
-    assert run.rollout.wanted_old == 0
+    assert run.rollout.fleet.wanted_old == 0
     assert [e.percent for e in run.rollout.events if e.state == "shifting"] == [5, 25, 50, 100]
 
 
@@ -109,7 +120,7 @@ def test_an_outage_with_all_traffic_returns_to_a_comparison() -> None:
 def test_missing_calls_hold_a_step(calls: tuple[Calls, Calls]) -> None:
     run = Run()
     assert run.wait(3_000, *calls) == ("judging", 5)
-    assert run.rollout.waits_for == "calls"
+    assert run.rollout.wait.kind.category == "calls"
 
 
 def test_no_step_passes_on_the_counts_of_a_collector_that_refuses_requests() -> None:
@@ -146,7 +157,7 @@ def test_a_version_alone_is_not_judged_by_incomplete_counts() -> None:
     run = left_alone("deployed first")
     run.gap_until_ms = run.now_ms + 3_000_000
     assert run.wait(900, WELL, Calls(), old=0, before=SOUND) == ("done", 100)
-    assert (run.rollout.unjudged, run.rollout.kept_out) == ("no-counts", [])
+    assert (run.rollout.phase.unjudged, run.rollout.marks.kept_out) == ("no-counts", [])
 
 
 @pytest.mark.parametrize(
@@ -174,14 +185,16 @@ def test_a_deployment_is_not_cleared_by_incomplete_counts(
     assert ("refused requests" in deployment.detail[0]) == (verdict == "not-judged")
 
 
-@pytest.mark.parametrize(("doubt", "percent"), [("pending", 5), ("unread", 50)])
-def test_an_alarm_that_is_not_known_to_be_fine_holds_a_step(doubt: str, percent: int) -> None:
+@pytest.mark.parametrize(
+    ("doubt", "percent"), [(WaitKind.ALARM_PENDING, 5), (WaitKind.ALARM_UNREAD, 50)]
+)
+def test_an_alarm_that_is_not_known_to_be_fine_holds_a_step(doubt: WaitKind, percent: int) -> None:
     run = Run(fail_on=["orders"])
-    assert run.wait(3_000, doubtful=(doubt, "orders")) == ("judging", percent)
+    assert run.wait(3_000, doubtful=Wait(doubt, "orders")) == ("judging", percent)
     assert "the alarm orders" in wording.waiting(run.rollout)
     assert machine.is_stalled(run.rollout, run.now_ms)
     assert run.wait(600) == ("watching", 100)
-    assert run.wait(3_000, doubtful=(doubt, "orders")) == ("watching", 100)
+    assert run.wait(3_000, doubtful=Wait(doubt, "orders")) == ("watching", 100)
     assert run.wait(200) == ("done", 100)
 
 
@@ -206,7 +219,7 @@ def test_the_judge_runs_while_a_step_waits(how: str) -> None:
     run.wait(20)
     if how == "hold":
         run.obey("hold")
-    seen = {"behind": ("callers", "web")} if how == "unacknowledged" else {}
+    seen = {"behind": Wait(WaitKind.CALLERS, "web")} if how == "unacknowledged" else {}
     assert run.wait(600, **seen)[1] == 5
     assert run.wait(10, FAILING, **seen) == ("withdrawn", 0)
 
@@ -254,7 +267,7 @@ def test_the_loser_keeps_running_while_the_winner_has_no_instance(
     run.obey(command)
     run.wait(50)
     assert run.wait(600, **gone)[0] == leaving
-    assert (run.rollout.wanted_new, run.rollout.wanted_old) == (2, 2)
+    assert (run.rollout.wanted_new, run.rollout.fleet.wanted_old) == (2, 2)
     name = {"old": "v1", "new": "v2"}[winner]
     assert wording.waiting(run.rollout).startswith(f"{name} has no healthy instance")
     if is_forced:
@@ -377,7 +390,7 @@ def test_a_sample_of_spans_holds_a_step_whose_traced_calls_all_failed() -> None:
     for _ in range(3):
         run.wait(10, showing(traced=1, dependencies=1), showing(traced=1))
         run.wait(100)
-    assert (run.rollout.percent, run.rollout.waits_for) == (5, "doubt")
+    assert (run.rollout.percent, run.rollout.wait.kind) == (5, WaitKind.DOUBT)
 
 
 def test_older_collectors_leave_the_other_signs_out() -> None:
@@ -418,7 +431,7 @@ def test_calls_that_wait_for_ever_are_a_silence_though_all_traffic_has_stopped(
     is_proxied: bool,
 ) -> None:
     run = Run(sticky="ip")
-    run.rollout.is_proxied = is_proxied
+    run.rollout.evidence = run.rollout.evidence._replace(is_proxied=is_proxied)
     run.wait(40, Calls())
     assert run.wait(50, showing(0, waiting=4), Calls()) == ("withdrawn", 0)
     assert run.wait(300, Calls(), Calls()) == ("rolled-back", 0), "the callers are still stuck"
@@ -426,7 +439,7 @@ def test_calls_that_wait_for_ever_are_a_silence_though_all_traffic_has_stopped(
 
 def test_callers_without_rules_get_the_grace_period_to_find_the_new_version() -> None:
     run = Run()
-    run.rollout.warnings.append(RolloutWarning(kind="callers"))
+    run.rollout.setup = run.rollout.setup._replace(warnings=[RolloutWarning(kind="callers")])
     assert run.wait(110, Calls()) == ("judging", 5)
     assert run.wait(30, Calls()) == ("withdrawn", 0)
 
@@ -437,7 +450,7 @@ def test_a_quiet_step_whose_few_calls_failed_is_not_widened() -> None:
     for _ in range(7):
         run.wait(10, one._replace(failed=1), Calls())
         run.wait(60, Calls(), one)
-    assert (run.rollout.percent, run.rollout.waits_for) == (5, "doubt")
+    assert (run.rollout.percent, run.rollout.wait.kind) == (5, WaitKind.DOUBT)
     assert machine.is_stalled(run.rollout, run.now_ms)
 
 
@@ -457,7 +470,7 @@ def test_only_a_step_that_lacks_evidence_is_stalled() -> None:
 def test_without_an_old_version_only_instances_are_awaited(old: int, wanted: Any) -> None:
     """If the old version is back by the time that they are ready, the usual steps follow."""
     run = Run()
-    run.rollout.is_alone = True
+    run.rollout.mode = Alone()
     assert run.wait(100, new=1, old=0) == ("preparing", 0)
     assert run.rollout.wanted_new == 2
     assert run.wait(40, old=old, before=[]) == wanted
@@ -531,7 +544,7 @@ def test_neither_a_failing_old_version_nor_twice_the_traffic_withdraws_the_new_o
 def left_alone(how: str) -> Run:
     run = Run()
     if how == "deployed first":
-        run.rollout.is_alone = True
+        run.rollout.mode = Alone()
     else:
         run.wait({"replaced in place": 200, "scaled away in the watch": 600}[how], before=SOUND)
     return run
@@ -551,7 +564,7 @@ def test_without_an_old_instance_the_baseline_judges(how: str) -> None:
     for text in (*said, wording.outcome(rollout), wording.stall(rollout)):
         assert "v2 is bad and still serves" in text
     assert summary.notes(rollout)[0].startswith("Deploy v1 again")
-    assert (run.wait(120), rollout.kept_out) == (("rolled-back", 0), ["v2"])
+    assert (run.wait(120), rollout.marks.kept_out) == (("rolled-back", 0), ["v2"])
 
 
 def test_the_old_version_gets_the_calls_if_it_returns_before_the_verdict() -> None:
@@ -567,7 +580,7 @@ def test_a_hotfix_that_is_no_worse_than_a_broken_predecessor_passes() -> None:
         earlier((540, Calls(), WELL), (60, Calls(), FAILING)),
     )
     assert run.wait(300, FAILING, Calls(), old=0, before=broken) == ("done", 100)
-    assert (run.rollout.unjudged, run.rollout.kept_out) == ("", ["v1"])
+    assert (run.rollout.phase.unjudged, run.rollout.marks.kept_out) == ("", ["v1"])
 
 
 @pytest.mark.parametrize("seen", [{"before": []}, {"before": SOUND}, {"blind": "no collector"}])
@@ -575,7 +588,7 @@ def test_a_version_that_was_not_judged_keeps_nobody_out(seen: Any) -> None:
     run = left_alone("deployed first")
     assert run.wait(700, Calls(), Calls(), old=0, **seen) == ("done", 100)
     assert "not judged" in wording.outcome(run.rollout)
-    assert run.rollout.kept_out == []
+    assert run.rollout.marks.kept_out == []
 
 
 def test_losing_the_old_version_does_not_skip_a_confirmation() -> None:
@@ -609,7 +622,7 @@ def marked(rollout: Rollout, instances: list[Instance]) -> dict[str, tuple[bool,
 @pytest.mark.parametrize("old", ["v1", ""])
 def test_a_version_stays_text_in_the_rule(version: str, old: str) -> None:
     run = Run(to=version)
-    run.rollout.old_versions = [old]
+    run.rollout.fleet = run.rollout.fleet._replace(old_versions=[old])
     candidates = [instance(n, each) for n, each in enumerate((old, version))]
 
     def selected(labels: Any) -> list[str]:
@@ -623,9 +636,9 @@ def test_a_version_stays_text_in_the_rule(version: str, old: str) -> None:
     run.wait(40)
     split, fallback = rules()
     assert [(selected(e.to), e.weight) for e in split.split] == [([old], 95), ([version], 5)]
-    assert (split.until_s, selected(fallback.to)) == (run.rollout.until_ms // 1000, [old])
+    assert (split.until_s, selected(fallback.to)) == (run.rollout.running.until_ms // 1000, [old])
     for state, winner in (("reverting", old), ("retiring", version)):
-        run.rollout.state = state
+        run.rollout.phase = Decided(state)
         assert selected(rules()[0].to) == [winner]
 
 
@@ -669,7 +682,7 @@ def test_a_rolled_back_version_stays_out_until_it_is_admitted() -> None:
         machine.admit(run.rollout, "")
     assert run.wait(20, new=0) == ("rolled-back", 0)
     rollout = run.rollout
-    rollout.is_tidy = True
+    rollout.marks = rollout.marks._replace(is_tidy=True)
     instances = [instance(1, "v3"), replace(instance(2, "v2"), healthy=False)]
     assert [*marked(rollout, instances).values()] == [(True, 100), (False, 100)]
     assert '"!v2"' in steering.route_text(rollout, has_losers=False)
@@ -686,9 +699,10 @@ def test_a_rolled_back_version_stays_out_until_it_is_admitted() -> None:
 def test_a_rollback_that_an_older_node_has_stored_is_kept_out_too() -> None:
     run = Run()
     run.obey("abort")
-    run.rollout = Rollout.model_validate(run.rollout.model_dump(exclude={"kept_out"}))
+    older = record_of(run.rollout).model_dump(exclude={"kept_out"})
+    run.rollout = state_of(RolloutRecord.model_validate(older))
     run.wait(10)
-    assert run.rollout.kept_out == ["v2"]
+    assert run.rollout.marks.kept_out == ["v2"]
 
 
 def test_lanes_and_copies_of_other_sites_are_neither_counted_nor_marked() -> None:
@@ -704,11 +718,11 @@ def test_lanes_and_copies_of_other_sites_are_neither_counted_nor_marked() -> Non
 def test_a_cohort_has_whole_hosts_and_others_in_the_second_try() -> None:
     run = Run(config="orders.yaml")
     rollout, instances = run.rollout, [instance(n, "v1", host) for host in "abc" for n in (1, 2)]
-    rollout.old_instances, rollout.state = 6, "shifting"
+    rollout.fleet = rollout.fleet._replace(old_instances=6)
     for strikes, percent, hosts in ((0, 5, "aa"), (0, 99, "aabb"), (1, 0, ""), (1, 5, "cc")):
-        rollout.strikes, rollout.percent = strikes, percent
+        rollout.strikes, rollout.phase = strikes, Running("shifting", percent)
         steering.choose_cohort(rollout, instances)
-        assert "".join(each[0] for each in rollout.cohort) == hosts
+        assert "".join(each[0] for each in rollout.marks.cohort) == hosts
 
 
 @pytest.mark.parametrize("text", ["5%,confirm,50%", "5 %, Confirm, 50 %,", "５％，confirm、50％"])
@@ -747,14 +761,14 @@ def test_the_judge_meets_its_targets_on_seeded_traffic() -> None:
 
 def test_browsers_that_all_stay_on_the_old_version_are_no_silence() -> None:
     run = Run()
-    run.rollout.is_proxied = True
+    run.rollout.evidence = run.rollout.evidence._replace(is_proxied=True)
     assert (run.wait(1_000, Calls()), run.causes()) == (("judging", 50), [])
     assert run.wait(400, Calls(signs={"waiting": 9})) == ("rolled-back", 0)
 
 
 def test_an_item_is_not_promoted_without_followers_or_past_a_harmed_reader() -> None:
     run = Run(config="shared.yaml")
-    run.rollout.readers = ["cart"]
+    run.rollout.setup = run.rollout.setup._replace(readers=["cart"])
     assert run.wait(1_000, is_followed=False) == ("judging", 5)
     assert "no program follows" in wording.waiting(run.rollout)
     assert run.wait(2_000) == ("watching", 100)
@@ -784,9 +798,11 @@ def test_a_version_that_breaks_its_caller_is_rolled_back_and_names_it_by_rights(
     run = Run()
     assert beside(run, 800, broken) == ("rolled-back", 0)
     assert [e.percent for e in run.rollout.events if e.state == "shifting"] == [5, 5]
-    run.rollout.critical = [CriticalAlarm(episode=1, service="billing", name="billing-errors")]
+    run.rollout.evidence = run.rollout.evidence._replace(
+        critical=[CriticalAlarm(episode=1, service="billing", name="billing-errors")]
+    )
     hidden = run.rollout.seen_by(lambda _: False)
-    assert "billing" not in hidden.model_dump_json()
+    assert "billing" not in view_of(hidden).model_dump_json()
     assert "a caller repeatedly got worse" in wording.outcome(hidden)
     for language in LANGUAGES:
         assert "billing" in wording.outcome(run.rollout.seen_by(lambda _: True), language)
@@ -835,19 +851,18 @@ def test_no_step_passes_without_the_callers_counts() -> None:
 
 
 def test_each_critical_alarm_holds_a_step_until_it_ends_or_is_accepted() -> None:
-    run, told = Run(), set()
+    run, told, alarms = Run(), set(), []
+    run.rollout.evidence = run.rollout.evidence._replace(critical=alarms)
     for episode, percent in ((1, 5), (2, 25)):
         run.wait(50)
-        run.rollout.critical.append(
-            CriticalAlarm(episode=episode, service="billing", name="errors")
-        )
+        alarms.append(CriticalAlarm(episode=episode, service="billing", name="errors"))
         assert run.wait(1_000) == ("judging", percent)
         assert "billing/errors" in wording.waiting(run.rollout)
         assert machine.is_stalled(run.rollout, run.now_ms)
         told.add(observer.stalled_step(run.rollout))
         if episode == 1:
             run.obey("promote")
-    run.rollout.critical.pop()
+    alarms.pop()
     assert (run.wait(1_500), len(told)) == (("done", 100), 2)
     assert "billing/errors" in " ".join(summary.notes(run.rollout))
 
@@ -855,7 +870,9 @@ def test_each_critical_alarm_holds_a_step_until_it_ends_or_is_accepted() -> None
 def test_a_critical_alarm_does_not_delay_a_rollback() -> None:
     run = Run()
     run.wait(50)
-    run.rollout.critical = [CriticalAlarm(episode=1, service="orders", name="errors")]
+    run.rollout.evidence = run.rollout.evidence._replace(
+        critical=[CriticalAlarm(episode=1, service="orders", name="errors")]
+    )
     assert run.wait(400, FAILING) == ("rolled-back", 0)
 
 

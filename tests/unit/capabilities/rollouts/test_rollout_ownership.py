@@ -1,29 +1,35 @@
-"""Each part of a rollout's record has one owner, and a function that asks changes nothing."""
+"""Each part of a rollout's state has one owner, and a function that asks changes nothing."""
 
 from __future__ import annotations
 
 import ast
+import dataclasses
 import re
 from collections.abc import Iterator
 from pathlib import Path
+from typing import get_args, get_type_hints
 
 from ssgovern.capabilities.rollouts import model
 
 FOLDER = Path(model.__file__).parent
 TREES = {e.relative_to(FOLDER).as_posix(): ast.parse(e.read_text()) for e in FOLDER.rglob("*.py")}
 OWNERS = {
-    model.RolloutSetup: (),
-    model.RolloutProgress: ("states/",),
-    model.RolloutMarks: ("states/",),
-    model.RolloutEvidence: ("judging/",),
-    model.RolloutReport: ("driver.py",),
+    (): ("namespace", "group", "service", "number", "plan", "setup"),
+    ("states/",): (
+        *("phase", "mode", "wait", "since_ms", "step", "shifted_ms", "strikes"),
+        *("accepted_episode", "events", "fleet", "marks"),
+    ),
+    ("judging/",): ("evidence", "tally", "baseline", "caller_watch"),
+    ("driver.py", "states/round.py"): ("report",),
 }
-BEFORE_THE_START = ("preflight.py", "browsers.py")
+BEFORE_THE_START = ("preflight.py", "browsers.py", "operations.py", "record.py")
 EXCEPTIONS = {
     # Older nodes read `promote --all` from the plan.
     ("states/machine.py", "plan"),
     # An aborted proposal has no outcome to send, and no driver that could record this.
-    ("states/transitions.py", "is_told"),
+    ("states/transitions.py", "report"),
+    # The takeover records whether its notice was sent.
+    ("driver.py", "marks"),
     # A listing trims its own copies.
     ("ledger.py", "tally"),
 }
@@ -42,9 +48,9 @@ def changed(tree: ast.AST) -> Iterator[str]:
         yield from re.findall(r"^\w+\.\w+", target)
 
 
-def test_only_its_owner_changes_a_part_of_the_record() -> None:
-    owners = {name: paths for part, paths in OWNERS.items() for name in part.model_fields}
-    assert owners.keys() == model.Rollout.model_fields.keys()
+def test_only_its_owner_changes_a_part_of_the_state() -> None:
+    owners = {name: paths for paths, names in OWNERS.items() for name in names}
+    assert owners.keys() == {each.name for each in dataclasses.fields(model.Rollout)}
     writes = {
         (path, each.removeprefix("rollout."))
         for path, tree in TREES.items()
@@ -52,6 +58,25 @@ def test_only_its_owner_changes_a_part_of_the_record() -> None:
         if each.startswith("rollout.") and path not in BEFORE_THE_START
     }
     assert {e for e in writes if not e[0].startswith(owners[e[1]])} == EXCEPTIONS
+
+
+def test_no_class_of_the_state_has_more_than_25_fields() -> None:
+    """Inherited fields count, so a new field belongs into one of the small parts."""
+    sizes: dict[type, int] = {}
+
+    def visit(hint: object) -> None:
+        for each in get_args(hint):
+            visit(each)
+        if isinstance(hint, type) and hint.__module__.startswith("ssgovern.") and hint not in sizes:
+            declared = getattr(hint, "model_fields", {}).items()
+            hints = {name: each.annotation for name, each in declared} or get_type_hints(hint)
+            sizes[hint] = len(hints)
+            for each in hints.values():
+                visit(each)
+
+    visit(model.Rollout)
+    assert {"Running", "Tally", "WatchedCaller"} <= {each.__name__ for each in sizes}
+    assert max(sizes.values()) <= 25, sizes
 
 
 def test_the_judge_cannot_make_a_transition() -> None:

@@ -18,7 +18,8 @@ from support.web import FarNodes, Site
 
 from ssgovern import limits
 from ssgovern.capabilities.rollouts.ledger import item_of
-from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
+from ssgovern.capabilities.rollouts.model import RolloutPlan
+from ssgovern.capabilities.rollouts.record import RolloutRecord
 from ssgovern.errors import DeadlineExceededError, ErrorCode
 from ssgovern.model import NodeId, ServiceKey, shard_of
 from ssgovern.server.api.http import bodies
@@ -541,7 +542,7 @@ def test_responses_match_their_schemas(operation: Operation, site: Site) -> None
     items = [{"name": "a.txt", "content": "1"}]
     assert site.ask(release, "PUT", json={"items": items}).status_code == 201
     plan = RolloutPlan(to="v2")
-    rollout = Rollout(
+    rollout = RolloutRecord(
         **ORDERS._asdict(), number=1, plan=plan, started_ms=1, since_ms=1, state="proposed"
     )
     site.publish(rollout.model_dump_json(), ServiceKey("ssg-system", "default", item_of(ORDERS)))

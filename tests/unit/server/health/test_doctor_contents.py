@@ -13,7 +13,7 @@ from support.health_reports import DAY_MS, NOW_MS
 from ssgovern.bridges.sites import doctor as sites
 from ssgovern.bridges.sites.status import LinkReport
 from ssgovern.capabilities.rollouts import doctor as rollouts
-from ssgovern.capabilities.rollouts.bodies import RolloutList
+from ssgovern.capabilities.rollouts.view import RolloutList
 from ssgovern.capabilities.rules import doctor as rules
 from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.capabilities.transactions import doctor as transactions

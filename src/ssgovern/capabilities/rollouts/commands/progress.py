@@ -12,9 +12,10 @@ from datetime import datetime
 
 import click
 
-from ssgovern.capabilities.rollouts import limits, summary, wording
+from ssgovern.capabilities.rollouts import limits, summary, view, wording
 from ssgovern.capabilities.rollouts.judging import signals
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, Rollout, RolloutEvent
+from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
@@ -74,13 +75,13 @@ class RolloutClient:
 
     async def rollout(self, operation: str, body: Mapping[str, object] | None = None) -> Rollout:
         """Like `ask`, for the operations that answer with one rollout."""
-        return Rollout.model_validate_json(await self.ask(operation, body))
+        answer = view.RolloutView.model_validate_json(await self.ask(operation, body))
+        return view.state_shown(answer)
 
     async def listed(self, operation: str) -> list[Rollout]:
         """Like `ask`, for the operations that answer with a list."""
-        return [
-            Rollout.model_validate(e) for e in json.loads(await self.ask(operation))["rollouts"]
-        ]
+        answer = view.RolloutList.model_validate_json(await self.ask(operation))
+        return [*map(view.state_shown, answer.rollouts)]
 
 
 def note(text: str, tone: str = "") -> None:
@@ -101,10 +102,15 @@ def _event_line(rollout: Rollout, event: RolloutEvent) -> str:
     return f"{_time(event.time_ms)}  {percent:>4g}%  {wording.event(rollout, event)}"
 
 
+def print_view(rollout: Rollout) -> None:
+    """Print a rollout as the JSON of the API."""
+    print_json(view.view_of(rollout).model_dump())
+
+
 def show(target: Target, rollout: Rollout) -> None:
     """Print a rollout's state, the counts behind it, and its story."""
     if target.json:
-        print_json(rollout.model_dump())
+        print_view(rollout)
         return
     steps = wording.steps(rollout)
     if not rollout.is_decided:
@@ -125,8 +131,8 @@ def show(target: Target, rollout: Rollout) -> None:
     print_facts({name: each for name, each in facts.items() if each})
     new, old = rollout.tally.summaries()
     sides = (
-        (wording.new_name(rollout), rollout.running_new, new),
-        (wording.old_side(rollout, old), rollout.running_old, old),
+        (wording.new_name(rollout), rollout.fleet.running_new, new),
+        (wording.old_side(rollout, old), rollout.fleet.running_old, old),
     )
     click.echo()
     others = map(str.upper, signals.COUNTED)
@@ -155,15 +161,15 @@ async def show_list(
 ) -> None:
     """Print a line for each rollout."""
     if target.json:
-        print_json({"rollouts": [each.model_dump() for each in rollouts]})
+        print_json(view.list_of(rollouts).model_dump())
     elif not rollouts:
         note(otherwise)
     else:
-        authors = await shown_authors(registry, (e.author for e in rollouts))
+        authors = await shown_authors(registry, (e.setup.author for e in rollouts))
         rows: list[list[str | Cell]] = [
             [
-                *(_time(e.started_ms, "%Y-%m-%d %H:%M"), e.service, wording.title(e)),
-                authors[e.author],
+                *(_time(e.setup.started_ms, "%Y-%m-%d %H:%M"), e.service, wording.title(e)),
+                authors[e.setup.author],
                 _state(e),
                 wording.outcome(e) if e.verdict else f"{e.percent:g}% of the traffic",
             ]
@@ -182,17 +188,17 @@ async def follow(
     scaler = _Scaler(script, to_stderr=target.json)
     rollout = await _until_over(client, rollout, scaler, approved_by_s)
     if target.json:
-        print_json(rollout.model_dump())
+        print_view(rollout)
     else:
         click.echo(
             visible(f"{rollout.service}, {wording.title(rollout)}: {wording.outcome(rollout)}")
         )
-    is_stopped = script and rollout.is_worker and rollout.state == "rolled-back"
+    is_stopped = script and rollout.evidence.is_worker and rollout.state == "rolled-back"
     for line in () if is_stopped else summary.notes(rollout):
         note(line)
     if rollout.still_serves:
         return EXIT_FAILED
-    if not {rollout.plan.to, *rollout.old_versions}.isdisjoint(rollout.kept_out):
+    if not {rollout.plan.to, *rollout.fleet.old_versions}.isdisjoint(rollout.marks.kept_out):
         note(f"kept out: {wording.kept_out(rollout)}", "dim")
     if not script and (left := wording.waiting(rollout)):
         note(left)
@@ -206,16 +212,16 @@ async def finish_last(client: RolloutClient, target: Target, to: str, script: st
     except NotFoundError:
         return
     is_promoted = last.state in PROMOTED
-    if not last.is_decided or last.is_tidy or (is_promoted and last.plan.to == to):
+    if not last.is_decided or last.marks.is_tidy or (is_promoted and last.plan.to == to):
         return
-    is_needed = to in (last.old_versions if is_promoted else [last.plan.to])
+    is_needed = to in (last.fleet.old_versions if is_promoted else [last.plan.to])
     scaler = _Scaler("" if is_needed else script, to_stderr=target.json)
     if not last.is_over:
         note(f"{wording.title(last)} has to end first: {wording.state(last)}")
     # The node lets a new rollout replace one that waits for a healthy instance of its winner.
-    while not last.is_over and last.waits_for != "winner":
+    while not last.is_over and last.wait.kind is not WaitKind.WINNER:
         last = await _again(client, last.number)
-    has_winner = last.running_new if is_promoted else last.running_old
+    has_winner = last.fleet.running_new if is_promoted else last.fleet.running_old
     if last.is_over and has_winner and (failure := await scaler.scale(last)):
         raise click.ClickException(failure)
 
@@ -225,22 +231,22 @@ async def _until_over(
 ) -> Rollout:
     loop, number = asyncio.get_running_loop(), rollout.number
     shown: list[RolloutEvent] = []
-    said, said_s, was_worker = set[object](), 0.0, rollout.is_worker
+    said, said_s, was_worker = set[object](), 0.0, rollout.evidence.is_worker
     while True:
         for event in rollout.events:
             if event not in shown:
                 note(_event_line(rollout, event), _TONES.get(event.state, ""))
                 said.clear()
-        shown = rollout.events
-        if rollout.is_worker and not was_worker:
+        shown = [*rollout.events]
+        if rollout.evidence.is_worker and not was_worker:
             note(f"warning: {wording.warning(rollout, 'worker')}", "warn")
-        was_worker = rollout.is_worker
+        was_worker = rollout.evidence.is_worker
         # These waits alternate while a score hovers around its limit, which is no news.
-        is_usual = rollout.waits_for in ("time", "calls", "doubt")
-        is_usual &= not (rollout.problem or rollout.awaits_alarm)
-        reason = (rollout.waits_for, rollout.waits_detail) if is_usual else wording.waiting(rollout)
+        is_usual = rollout.wait.kind.category in ("time", "calls", "doubt")
+        is_usual &= not (rollout.report.problem or rollout.awaits_alarm)
+        reason = rollout.wait if is_usual else wording.waiting(rollout)
         if not rollout.is_over and (reason not in said or loop.time() - said_s > _SILENCE_S_MAX):
-            said = {reason, *(each for each in said if is_usual and isinstance(each, tuple))}
+            said = {reason, *(each for each in said if is_usual and isinstance(each, Wait))}
             said_s = loop.time()
             if text := wording.waiting(rollout):
                 if left := wording.time_left(rollout, time.time_ns() // 1_000_000):
@@ -257,7 +263,7 @@ async def _until_over(
             note(f"{failure}: aborting", "bad")
             await client.ask("command", {"command": "abort", "number": number})
         # A job must end, so that its pipeline can bring the old version back.
-        elif rollout.is_over or (rollout.still_serves and rollout.waits_for == "winner"):
+        elif rollout.is_over or (rollout.still_serves and rollout.wait.kind is WaitKind.WINNER):
             return rollout
         rollout = await _again(client, number)
 
@@ -313,7 +319,7 @@ class _Scaler:
         if (rollout.wanted_new and not rollout.is_over) or is_stopped:
             wanted[rollout.plan.to] = rollout.wanted_new
         if rollout.state == "done":
-            wanted |= dict.fromkeys(rollout.old_versions, 0)
+            wanted |= dict.fromkeys(rollout.fleet.old_versions, 0)
         for version, instances in wanted.items() if self._script and rollout.plan.to else ():
             if self._asked.get(version) == instances:
                 continue

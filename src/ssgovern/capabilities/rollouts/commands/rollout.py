@@ -16,7 +16,7 @@ from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
-from ssgovern.cli.output import print_json, visible
+from ssgovern.cli.output import visible
 from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.names import place_options
@@ -127,7 +127,7 @@ async def _report(
             )
             raise
     if target.json:
-        print_json(found.model_dump())
+        progress.print_view(found)
     else:
         state = ": ".join(filter(None, (wording.state(found), wording.waiting(found))))
         click.echo(visible(f"{found.service}, {wording.title(found)}: {state}"))
@@ -416,13 +416,15 @@ async def abort(target: Target, /, service: str) -> int:
 @client_command
 async def admit(target: Target, /, service: str, version: str) -> None:
     """Allow calls to a rolled-back version again, at once and without a comparison."""
+    from ssgovern.capabilities.rollouts.commands import progress
+
     async with connected(target) as registry:
         asked = {"command": "admit", "version": version}
         found = await _client(registry, target, service).rollout("command", asked)
     if target.json:
-        print_json(found.model_dump())
+        progress.print_view(found)
     else:
-        click.echo(visible(f"{service}: {found.admitted[-1]} may receive calls again"))
+        click.echo(visible(f"{service}: {found.marks.admitted[-1]} may receive calls again"))
 
 
 @rollout.command()

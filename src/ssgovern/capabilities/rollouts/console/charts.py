@@ -24,7 +24,7 @@ async def charts_of(site: Site, rollout: Rollout, language: Language) -> list[Li
     """Return the two charts, or none if no call was counted. Raises SsGovernError."""
     now_ms = site.backend.runtime.wall_ms()
     until_ms = min(now_ms, rollout.since_ms + _MARGIN_MS) if rollout.is_over else now_ms
-    window = TimeWindow(rollout.started_ms - _MARGIN_MS, until_ms)
+    window = TimeWindow(rollout.setup.started_ms - _MARGIN_MS, until_ms)
     fields = {"service": rollout.service, "by": "version" if rollout.plan.to else ""}
     query = CallSeriesQuery.model_validate(query_range(rollout.namespace, *window) | fields)
     telemetry: TelemetryService = site.backend.services["telemetry"]
@@ -41,7 +41,8 @@ def _drawn(
         named: dict[str, Points] = {
             each.name or rollout.service: [(e.time_ms, value(e)) for e in each.points if e.calls]
             for each in sorted(calls.series, key=lambda each: each.name == rollout.plan.to)
-            if rollout.plan.config or each.name in (rollout.plan.to, *rollout.old_versions[-4:])
+            if rollout.plan.config
+            or each.name in (rollout.plan.to, *rollout.fleet.old_versions[-4:])
         }
         if before and before.calls:
             times = sorted({point.time_ms for each in calls.series for point in each.points})

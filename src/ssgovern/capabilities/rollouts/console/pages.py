@@ -96,7 +96,7 @@ def _needs_person(rollout: Rollout) -> bool:
         return False
     is_stopped = rollout.state in ("proposed", "held", "withdrawn") or rollout.is_on_hold
     is_stopped |= rollout.awaits_alarm
-    return is_stopped or bool(rollout.problem) or rollout.waits_for in _FOR_PERSON
+    return is_stopped or bool(rollout.report.problem) or rollout.wait.kind.category in _FOR_PERSON
 
 
 async def _listing(site: Site, call: ConsoleCall) -> View:
@@ -129,7 +129,7 @@ async def _running(site: Site, call: ConsoleCall) -> OverviewPart:
 async def _flags(site: Site, call: ConsoleCall) -> list[ServiceFlag]:
     found, word = await _newest(site, call), call.renderer.say("rollouts_waits")
     return [
-        ServiceFlag(each.key.namespace, each.service, word, group=each.key.group)
+        ServiceFlag(each.namespace, each.service, word, group=each.group)
         for each in (() if isinstance(found, SsGovernError) else found)
         if _needs_person(each)
     ]
@@ -151,10 +151,10 @@ async def _steered(site: Site, call: ConsoleCall, key: ServiceKey) -> Steered:
         return UNSTEERED  # The panel shows an error.
     disabled = {
         id_
-        for id_, version in rollout.disabled.items()
-        if not rollout.is_tidy or version in rollout.kept_out
+        for id_, version in rollout.marks.disabled.items()
+        if not rollout.marks.is_tidy or version in rollout.marks.kept_out
     }
-    return Steered(disabled, () if rollout.is_tidy else rollout.weights)
+    return Steered(disabled, () if rollout.marks.is_tidy else rollout.marks.weights)
 
 
 async def _panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
@@ -163,10 +163,10 @@ async def _panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
         return call.renderer.piece("rollout_fault", call.renderer.fault(rollout))
     if rollout is None:
         return Markup()
-    is_past = rollout.is_tidy and site.backend.runtime.wall_ms() - rollout.since_ms > _SHOWN_MS
+    age_ms = site.backend.runtime.wall_ms() - rollout.since_ms
     rights = {each: is_granted(call, f"config-{each}") for each in ("publish", "approve")}
     values = rollout, wording, call.renderer.language, rights
-    if is_past:
+    if rollout.marks.is_tidy and age_ms > _SHOWN_MS:
         return call.renderer.piece("rollout_kept_out", *values)
     return call.renderer.piece("rollout_panel", *values, summary)
 
@@ -180,11 +180,9 @@ async def _history(site: Site, call: ConsoleCall) -> View:
     if isinstance(found, SsGovernError):
         piece = call.renderer.piece("rollout_fault", call.renderer.fault(found))
     else:
-        piece = call.renderer.piece(
-            "rollout_history", found.rollouts, wording, call.renderer.language
-        )
-        if found.rollouts:
-            drawn = await _charts(site, call, found.rollouts[0])
+        piece = call.renderer.piece("rollout_history", found, wording, call.renderer.language)
+        if found:
+            drawn = await _charts(site, call, found[0])
     pieces = {"rollouts": piece, "rollout-charts": drawn}
     return View({id_: wrapped(id_, each) for id_, each in pieces.items()})
 

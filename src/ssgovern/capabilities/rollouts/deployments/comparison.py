@@ -17,7 +17,7 @@ from ssgovern.capabilities.rollouts.judging.callers import CallerInterval, Calle
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, CallSum
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutEvent, RolloutPlan
+from ssgovern.capabilities.rollouts.model import ALL, Alone, Rollout, RolloutEvent, RolloutPlan
 from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.model import ServiceKey
 
@@ -32,17 +32,10 @@ class DeploymentComparison:
     def __init__(self, key: ServiceKey, deployment: model.Deployment) -> None:
         self.deployment = deployment
         self.through_ms = aligned(deployment.started_ms) - limits.ROLLOUT_BASELINE_MS
-        self.rollout = Rollout(
-            **key._asdict(),
-            number=0,
-            plan=RolloutPlan(to=deployment.version, steps=[ALL]),
-            started_ms=deployment.started_ms,
-            since_ms=deployment.started_ms,
-            old_versions=deployment.old_versions,
-            old_instances=deployment.old_instances,
-            state="preparing",
-            is_alone=True,
-        )
+        plan, at_ms = RolloutPlan(to=deployment.version, steps=[ALL]), deployment.started_ms
+        old = deployment.old_versions, deployment.old_instances
+        self.rollout = Rollout(*key, 0, plan, at_ms, at_ms, "preparing", *old)
+        self.rollout.mode = Alone()
         self.before: list[Interval] = []
         self.caller_watch: CallerWatch | None = None
         self._has_gap = False
@@ -85,7 +78,7 @@ class DeploymentComparison:
         self, interval: Interval, instances: int, callers: Sequence[CallerInterval]
     ) -> None:
         rollout, start_ms = self.rollout, interval.start_ms
-        self._has_gap |= interval.gap_until_ms > rollout.started_ms
+        self._has_gap |= interval.gap_until_ms > rollout.setup.started_ms
         is_due = start_ms >= rollout.since_ms + _SECOND_LOOK_MS
         has_calls = interval.new.total or interval.new.count("waiting")
         if rollout.state == "preparing" and (is_due if rollout.strikes else has_calls):
@@ -96,7 +89,7 @@ class DeploymentComparison:
             machine.advance(
                 rollout, Seen(complete_ms, instances, 0, counts=[interval], callers=callers)
             )
-        if rollout.is_decided or start_ms >= rollout.started_ms + limits.DEPLOYMENT_JUDGED_MS:
+        if rollout.is_decided or start_ms >= rollout.setup.started_ms + limits.DEPLOYMENT_JUDGED_MS:
             self._conclude()
 
     def _add_later(self, interval: Interval) -> None:
@@ -118,7 +111,7 @@ class DeploymentComparison:
         # Without calls after a strike, the team has taken the version back, or callers avoid it.
         if strike and (rollout.state == "reverting" or not rollout.tally.new.calls):
             self._record(model.WORSE, strike)
-        elif rollout.verdict and not rollout.unjudged:
+        elif rollout.verdict and not wording.why_unjudged(rollout):
             self._record(model.NO_WORSE, rollout.verdict)
         else:
             self.give_up("gaps" if self._has_gap else "few-calls")

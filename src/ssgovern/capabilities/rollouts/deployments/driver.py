@@ -192,7 +192,7 @@ class DeploymentDriver:
         self, comparison: DeploymentComparison, since_ms: int, until_ms: int
     ) -> list[CallerInterval]:
         rollout, reader = comparison.rollout, self._observer.callers
-        if until_ms <= rollout.started_ms or comparison.deployment.may_change:
+        if until_ms <= rollout.setup.started_ms or comparison.deployment.may_change:
             return []
         if comparison.caller_watch is None:
             comparison.caller_watch, _ = await reader.watch(rollout, comparison.before)

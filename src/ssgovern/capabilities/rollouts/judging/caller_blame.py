@@ -12,7 +12,8 @@ from ssgovern.capabilities.rollouts.judging.baseline import PROMPT_MS
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch, WatchedCaller
 from ssgovern.capabilities.rollouts.judging.intervals import aligned
 from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
-from ssgovern.capabilities.rollouts.model import ALL, HarmedCaller, Rollout, Waiting
+from ssgovern.capabilities.rollouts.model import ALL, HarmedCaller, Rollout
+from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 
 _WITH_SHIFT, _LATER, _PROVEN = 2, 1, 4
 """The blame for harm that began with a shift, for harm that began later, and for a rollback."""
@@ -71,7 +72,7 @@ def weigh(rollout: Rollout, seen: Seen) -> Verdict | None:
     return Verdict("suspicion", caller=_harmed(worst, worse[worst]))
 
 
-def lacks_callers(rollout: Rollout) -> Waiting | None:
+def lacks_callers(rollout: Rollout) -> Wait | None:
     """Return why the callers keep a step from passing."""
     watch, through_ms = rollout.caller_watch, counted_through_ms(rollout)
     if not watch or through_ms is None or not _can_withdraw(rollout):
@@ -79,21 +80,20 @@ def lacks_callers(rollout: Rollout) -> Waiting | None:
     if rollout.percent == ALL and not rollout.plan.watch_s:
         return None
     if through_ms < rollout.tally.through_ms:
-        return "calls", "caller-counts"
-    shortest_s = rollout.plan.watch_s if rollout.percent == ALL else rollout.plan.step_s
-    is_patient = through_ms < rollout.shifted_ms + 1000 * shortest_s + _PATIENCE_MS
+        return Wait(WaitKind.CALLER_COUNTS)
+    is_patient = through_ms < rollout.shifted_ms + 1000 * rollout.shortest_s + _PATIENCE_MS
     # One good interval must not clear a caller that has already recovered without the version.
     doubts = (e.blame or (e.is_in_doubt and _stake(watch, e)) for e in watch.callers.values())
     if is_patient and any(doubts):
-        return "calls", "caller-doubt"
+        return Wait(WaitKind.CALLER_DOUBT)
     return None
 
 
-def weigh_recovery(rollout: Rollout, watch: CallerWatch, seen: Seen) -> Verdict | Waiting:
+def weigh_recovery(rollout: Rollout, watch: CallerWatch, seen: Seen) -> Verdict | Wait:
     """Watch whether the suspects recover without the new version, and how soon."""
     most = max(watch.callers[name].withdrawals for name in watch.suspects)
     if most >= _OWN_WITHDRAWALS_MAX or watch.withdrawals >= _WITHDRAWALS_MAX:
-        return "calls", "caller-again"
+        return Wait(WaitKind.CALLER_AGAIN)
     withdrawn_ms = next((e.time_ms for e in rollout.events[::-1] if e.caller), rollout.since_ms)
     for start_ms, calls, _ in seen.callers:
         watch.through_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
@@ -115,11 +115,11 @@ def weigh_recovery(rollout: Rollout, watch: CallerWatch, seen: Seen) -> Verdict 
             del watch.suspects[name]
             if caller.blame >= _PROVEN:
                 return Verdict("proof", caller=_harmed(name, caller))
-    return "calls", "caller-recovery"
+    return Wait(WaitKind.CALLER_RECOVERY)
 
 
 def _can_withdraw(rollout: Rollout) -> bool:
-    return not rollout.is_alone and (bool(rollout.plan.config) or not rollout.is_worker)
+    return not rollout.is_alone and bool(rollout.plan.config or not rollout.evidence.is_worker)
 
 
 def _is_lasting(watch: CallerWatch, caller: WatchedCaller) -> bool:

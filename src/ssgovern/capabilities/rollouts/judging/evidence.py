@@ -1,6 +1,6 @@
 """Adds what the driver saw to a rollout's evidence, and returns a verdict. No I/O.
 
-It changes only `RolloutEvidence`. `states/transitions.py` acts on the verdict.
+It changes only `Rollout.evidence` and the three sums. `states/transitions.py` acts on the verdict.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, judge, resources, warm_up
 from ssgovern.capabilities.rollouts.judging.baseline import PROMPT_MS
+from ssgovern.capabilities.rollouts.judging.callers import CallerWatch
 from ssgovern.capabilities.rollouts.judging.intervals import (
     WARM_UP_CALLS,
     Circumstances,
@@ -20,7 +21,8 @@ from ssgovern.capabilities.rollouts.judging.intervals import (
 from ssgovern.capabilities.rollouts.judging.signals import SIGNALS, SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, Tally
 from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
-from ssgovern.capabilities.rollouts.model import ALL, Rollout, Waiting
+from ssgovern.capabilities.rollouts.model import ALL, Rollout
+from ssgovern.capabilities.rollouts.waits import NO_WAIT, Wait, WaitKind
 
 NO_CALLS_MS = 3 * limits.ROLLOUT_INTERVAL_MS
 """A service counts as a worker if it has received no call for this long since the start."""
@@ -36,8 +38,16 @@ def note(rollout: Rollout, seen: Seen) -> None:
         rollout.baseline = baseline.frozen(seen.before)
     rollout.caller_watch = rollout.caller_watch or seen.caller_baselines
     if seen.critical is not None:
-        rollout.critical = seen.critical
-    rollout.is_proxied |= any(e.is_proxied for e in (*(seen.counts or ()), *(seen.before or ())))
+        rollout.evidence = rollout.evidence._replace(critical=seen.critical)
+    if any(each.is_proxied for each in (*(seen.counts or ()), *(seen.before or ()))):
+        rollout.evidence = rollout.evidence._replace(is_proxied=True)
+
+
+def position(rollout: Rollout) -> tuple[object, ...]:
+    """Return a value that changes whenever the sums change in place without a transition."""
+    whole, watch = rollout.baseline or Baseline(), rollout.caller_watch or CallerWatch()
+    of_callers = watch.through_ms, watch.shifted_ms, [*watch.worse], [*watch.suspects]
+    return rollout.tally.through_ms, whole.through_ms, *of_callers
 
 
 def weigh(rollout: Rollout, seen: Seen) -> Verdict | None:
@@ -59,7 +69,7 @@ def _weigh_versions(rollout: Rollout, seen: Seen) -> Verdict | None:
     """Compare the new version with the old one."""
     strike, tally = _add_counts(rollout, seen, seen.counts or ())
     # A loss that hits the old version too, as a failed machine room does, blames neither.
-    is_old_whole = seen.old >= rollout.old_instances - len(rollout.cohort)
+    is_old_whole = seen.old >= rollout.fleet.old_instances - len(rollout.marks.cohort)
     if strike is not None:
         route = tally.routes[strike.route] if strike.route else None
         # So few calls do not rule out a cache that only some of them use.
@@ -68,11 +78,12 @@ def _weigh_versions(rollout: Rollout, seen: Seen) -> Verdict | None:
         verdict = Verdict(
             "suspicion" if is_early else "strike", strike.signal, tally.summaries(), route
         )
-    elif seen.new < rollout.needed and is_old_whole:
+    elif seen.new < rollout.running.needed and is_old_whole:
         verdict = Verdict("strike", counts=tally.summaries(), has_lost_instances=True)
     else:
         return None
-    rollout.tally, rollout.stuck = tally, tally.waiting if verdict.signal == "silent" else 0
+    stuck = tally.waiting if verdict.signal == "silent" else 0
+    rollout.tally, rollout.evidence = tally, rollout.evidence._replace(stuck=stuck)
     return verdict
 
 
@@ -102,7 +113,7 @@ def _add_counts(
         has_gap = min(interval.gap_until_ms, end_ms) > rollout.shifted_ms
         is_whole = start_ms >= max(rollout.shifted_ms, seen.sighted_ms) and not has_gap
         may_get_none = rollout.is_alone or rollout.may_keep_browsers
-        is_unasked = may_get_none and not (interval.new.count("waiting") or rollout.stuck)
+        is_unasked = may_get_none and not (interval.new.count("waiting") or rollout.evidence.stuck)
         if is_unasked or not (is_whole and is_complete):
             excused.append("silent")
         given = circumstances(rollout)
@@ -111,11 +122,12 @@ def _add_counts(
         if strike := judge.add(tally, interval, given._replace(ignored=ignored, is_drawn=is_drawn)):
             return strike, tally
         if is_complete:
-            rollout.is_in_gap = has_gap
+            rollout.evidence = rollout.evidence._replace(is_in_gap=has_gap)
         if is_complete and has_gap:
             # The missing counts may be the failures. So the others can strike, but pass no step.
-            rollout.gaps_ms += end_ms - max(start_ms, rollout.shifted_ms)
-            rollout.step_from_calls += tally.compared_calls - calls_before
+            gaps_ms = rollout.evidence.gaps_ms + end_ms - max(start_ms, rollout.shifted_ms)
+            calls = rollout.evidence.step_from_calls + tally.compared_calls - calls_before
+            rollout.evidence = rollout.evidence._replace(gaps_ms=gaps_ms, step_from_calls=calls)
     return None, tally
 
 
@@ -130,28 +142,29 @@ def has_incoming_calls(interval: Interval) -> bool:
 def _note_calls(rollout: Rollout, interval: Interval) -> None:
     """Find out whether the service is a worker. One call shows for good that it is none."""
     # An older node has stored the calls that it saw, but not `has_calls`.
-    has_earlier = rollout.stuck or rollout.tally.old.calls > rollout.tally.old.bad("jobs")
+    has_earlier = rollout.evidence.stuck or rollout.tally.old.calls > rollout.tally.old.bad("jobs")
+    is_late = interval.start_ms >= rollout.setup.started_ms + NO_CALLS_MS
     if has_incoming_calls(interval) or has_earlier:
-        rollout.has_calls, rollout.is_worker = True, False
-    elif not rollout.has_calls and interval.start_ms >= rollout.started_ms + NO_CALLS_MS:
-        rollout.is_worker = True
+        rollout.evidence = rollout.evidence._replace(has_calls=True, is_worker=False)
+    elif is_late and not rollout.evidence.has_calls:
+        rollout.evidence = rollout.evidence._replace(is_worker=True)
 
 
 def circumstances(rollout: Rollout) -> Circumstances:
     plan = rollout.plan
     # A few sticky users, or a balancer's hash, may all choose the old version.
     is_drawn = rollout.percent == ALL or not (rollout.sticky or plan.config)
-    has_slow_callers = any(each.kind == "callers" for each in rollout.warnings)
+    has_slow_callers = any(each.kind == "callers" for each in rollout.setup.warnings)
     has_steps = bool(plan.config) or any(each != "confirm" for each in plan.steps[:-1])
     was_withdrawn = any(each.sign == "slow" for each in rollout.events)
     return Circumstances(
-        new_instances=rollout.running_new or 1,
-        old_instances=rollout.running_old or rollout.old_instances or 1,
+        new_instances=rollout.fleet.running_new or 1,
+        old_instances=rollout.fleet.running_old or rollout.fleet.old_instances or 1,
         ignored=plan.ignore,
-        stuck=rollout.stuck,
+        stuck=rollout.evidence.stuck,
         share=rollout.percent / ALL,
-        is_drawn=is_drawn and rollout.state != "shifting" and not rollout.is_worker,
-        is_worker=rollout.is_worker,
+        is_drawn=is_drawn and rollout.state != "shifting" and not rollout.evidence.is_worker,
+        is_worker=rollout.evidence.is_worker,
         patience_ms=1000 * plan.grace_s if has_slow_callers else 0,
         was_side_by_side=has_steps and not rollout.is_alone,
         step_ms=None if rollout.is_alone else rollout.tally.through_ms - rollout.shifted_ms,
@@ -166,7 +179,7 @@ def _excused(rollout: Rollout, tally: Tally, end_ms: int) -> list[SignalName]:
     """Return the signals that an interval cannot hold against the new version."""
     if not rollout.percent:
         # A worker takes jobs while a person is asked, although it has no share yet.
-        if rollout.is_worker and rollout.state == "held":
+        if rollout.evidence.is_worker and rollout.state == "held":
             return ["silent"]
         return ["silent", *(each.name for each in SIGNALS if not each.is_outcome)]
     excused: list[SignalName] = []
@@ -174,7 +187,7 @@ def _excused(rollout: Rollout, tally: Tally, end_ms: int) -> list[SignalName]:
     if is_early or tally.warming_calls < min(_FIRST_CALLS, rollout.plan.calls / 2):
         # Instances that have just started are slow.
         excused.append("slow")
-    is_starting = rollout.state == "preparing" and rollout.running_new < rollout.wanted_new
+    is_starting = rollout.state == "preparing" and rollout.fleet.running_new < rollout.wanted_new
     if is_starting or end_ms <= rollout.shifted_ms:
         # Every version logs some errors while it starts, but only the new one starts now.
         excused += [each.name for each in SIGNALS if each.is_normal_at_start]
@@ -184,7 +197,8 @@ def _excused(rollout: Rollout, tally: Tally, end_ms: int) -> list[SignalName]:
 def _weigh_service(rollout: Rollout, seen: Seen) -> Verdict | None:
     """Compare both versions together with the baseline."""
     # A worker's instances cannot be withdrawn to see whether that helps.
-    if (whole := rollout.baseline) is None or (rollout.is_worker and not rollout.plan.config):
+    whole = rollout.baseline
+    if whole is None or (rollout.evidence.is_worker and not rollout.plan.config):
         return None
     for interval in _complete(seen, whole.through_ms):
         excused = _excused(rollout, rollout.tally, interval.start_ms + limits.ROLLOUT_INTERVAL_MS)
@@ -207,7 +221,8 @@ def _weigh_service(rollout: Rollout, seen: Seen) -> Verdict | None:
 def _weigh_readers(rollout: Rollout, seen: Seen) -> Verdict | None:
     """Look for harm to the other services that read the item."""
     if uncalled := {name for name, each in seen.readers.items() if not each.before.calls}:
-        rollout.unwatched = sorted({*rollout.unwatched, *uncalled})
+        unwatched = sorted({*rollout.evidence.unwatched, *uncalled})
+        rollout.evidence = rollout.evidence._replace(unwatched=unwatched)
     for name, each in sorted(seen.readers.items()):
         if each.harm:
             # Somebody who may see this rollout may have no right to the reader's counts.
@@ -215,19 +230,19 @@ def _weigh_readers(rollout: Rollout, seen: Seen) -> Verdict | None:
     return None
 
 
-def weigh_recovery(rollout: Rollout, whole: Baseline, seen: Seen) -> Waiting:
+def weigh_recovery(rollout: Rollout, whole: Baseline, seen: Seen) -> Wait:
     """Watch whether the harm to both versions ends without the new one, and how soon."""
     if whole.withdrawals >= _WITHDRAWALS_MAX:
-        return "calls", "harmed-again"
+        return Wait(WaitKind.HARMED_AGAIN)
     withdrawn_ms = next(e.time_ms for e in reversed(rollout.events) if e.is_shared)
     for interval in _complete(seen, whole.through_ms):
         if baseline.add_withdrawn(whole, interval):
             is_prompt = aligned(withdrawn_ms) <= whole.well_from_ms <= withdrawn_ms + PROMPT_MS
             whole.harm, whole.suspect_at = None, rollout.last_share if is_prompt else None
-            rollout.baseline_from_ms = max(rollout.baseline_from_ms, whole.well_from_ms)
-            return "", ""
+            exclude_before(rollout, max(rollout.evidence.baseline_from_ms, whole.well_from_ms))
+            return NO_WAIT
     is_late = not whole.well_calls and whole.through_ms > withdrawn_ms + 2 * PROMPT_MS
-    return "calls", "unrecovered" if is_late else "recovery"
+    return Wait(WaitKind.UNRECOVERED if is_late else WaitKind.RECOVERY)
 
 
 def _complete(seen: Seen, from_ms: int) -> list[Interval]:
@@ -251,27 +266,31 @@ def begin_step(rollout: Rollout, percent: float, now_ms: int) -> None:
     if not rollout.percent:
         # A slow spell of the old version before the comparison would excuse a slow new one.
         begin_try(rollout, now_ms)
-    rollout.gaps_ms, rollout.is_in_gap = 0, False
     # A worker's old instances keep working, so they can still be compared side by side.
-    if percent == ALL and (rollout.plan.config or not rollout.is_worker):
-        from_ms = max(rollout.baseline_from_ms, now_ms - limits.ROLLOUT_BASELINE_MS)
+    if percent == ALL and (rollout.plan.config or not rollout.evidence.is_worker):
+        from_ms = max(rollout.evidence.baseline_from_ms, now_ms - limits.ROLLOUT_BASELINE_MS)
         rollout.tally = rollout.tally.restarted(aligned(from_ms), is_same_try=True)
         rollout.tally.baseline_until_ms = now_ms
-    rollout.step_from_calls = rollout.tally.compared_calls
+    _count_step_from(rollout, rollout.tally.compared_calls)
 
 
 def begin_in_place(rollout: Rollout, before: Sequence[Interval], from_ms: int) -> None:
     """Compare the calls from `from_ms` on with `before`, because no old instance is left."""
     calls = rollout.tally.warming_calls
     rollout.tally = baseline.tally_against(before, aligned(from_ms))
-    rollout.tally.earlier_calls, rollout.step_from_calls = calls, 0
-    rollout.has_calls |= any(map(has_incoming_calls, before))
-    rollout.gaps_ms, rollout.is_in_gap = 0, False
+    rollout.tally.earlier_calls = calls
+    _count_step_from(rollout, 0)
+    if any(map(has_incoming_calls, before)):
+        rollout.evidence = rollout.evidence._replace(has_calls=True)
+
+
+def _count_step_from(rollout: Rollout, calls: int) -> None:
+    rollout.evidence = rollout.evidence._replace(step_from_calls=calls, gaps_ms=0, is_in_gap=False)
 
 
 def exclude_before(rollout: Rollout, time_ms: int) -> None:
     """Keep earlier calls out of the baseline of the step with all traffic."""
-    rollout.baseline_from_ms = time_ms
+    rollout.evidence = rollout.evidence._replace(baseline_from_ms=time_ms)
 
 
 def accept_harm(rollout: Rollout) -> None:

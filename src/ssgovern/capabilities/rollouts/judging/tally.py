@@ -187,9 +187,7 @@ class Tally(Record):
     new: CallSum = Field(default_factory=CallSum)
     old: CallSum = Field(default_factory=CallSum)
     passed: CallSum = Field(default_factory=CallSum, description="the new version's in that time")
-    failing: list[float] = signals.NO_EVIDENCE
-    slowing: list[float] = signals.NO_EVIDENCE
-    scores: dict[str, list[float]] = Field(default={}, description="those of the other signals")
+    scores: dict[str, list[float]] = Field(default={}, description="by signal")
     routes: dict[str, RouteSum] = Field(default={}, description="those that the old version serves")
     routes_from_ms: int = Field(default=0, description="the first interval that `routes` received")
     has_more_routes: bool = Field(default=False, description="whether `routes` was full")
@@ -230,16 +228,11 @@ class Tally(Record):
 
     def scores_of(self, signal: str) -> list[float]:
         """Return the scores of a signal in the totals."""
-        older = {"failing": self.failing, "slow": self.slowing}
-        return older.get(signal) or self.scores.get(signal, signals.NO_EVIDENCE)
+        return self.scores.get(signal, signals.NO_EVIDENCE)
 
     def set_scores(self, signal: str, scores: list[float]) -> None:
         """Store the scores of a signal in the totals."""
-        if signal == "failing":
-            self.failing = scores
-        elif signal == "slow":
-            self.slowing = scores
-        elif max(scores) > 1:
+        if max(scores) > 1 or signal in ("failing", "slow"):
             self.scores[signal] = scores
         else:
             self.scores.pop(signal, None)

@@ -9,7 +9,8 @@ from ssgovern.capabilities.rollouts.judging.callers import CallerInterval, Calle
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.resources import VersionProcesses
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, CallSummary, RouteSum
-from ssgovern.capabilities.rollouts.model import Cause, CriticalAlarm, HarmedCaller, Waiting
+from ssgovern.capabilities.rollouts.model import Cause, CriticalAlarm, HarmedCaller
+from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 
 
 class Seen(NamedTuple):
@@ -19,7 +20,7 @@ class Seen(NamedTuple):
     new: int
     """The healthy instances of the new version."""
     old: int
-    behind: Waiting | None = ("callers", "")
+    behind: Wait | None = Wait(WaitKind.CALLERS)
     """Who has not applied the present state yet; None once everybody has."""
     counts: Sequence[Interval] | None = None
     """The intervals from `tally.through_ms` on, incomplete ones too; None if none were read."""
@@ -29,8 +30,8 @@ class Seen(NamedTuple):
     """A reason to roll back at once."""
     sighted_ms: int = 0
     """Since when counts could be read. Earlier ones may have been lost with their collector."""
-    doubtful: tuple[str, str] | None = None
-    """`pending` or `unread`, and the alarm of `fail_on` that is so."""
+    doubtful: Wait | None = None
+    """The wait for an alarm of `fail_on` that is pending or unread."""
     before: Sequence[Interval] | None = None
     """The calls before the change, once they have been read; see `needs_history`."""
     readers: Mapping[str, Baseline] = {}
@@ -41,6 +42,7 @@ class Seen(NamedTuple):
     """The complete intervals of the direct callers, from `caller_blame.counted_through_ms` on."""
     processes: VersionProcesses = VersionProcesses()
     caller_baselines: CallerWatch | None = None
+    caller_caution: str = ""
     critical: list[CriticalAlarm] | None = None
     """The open critical alarms; None if they were not read."""
 

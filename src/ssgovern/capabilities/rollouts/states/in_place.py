@@ -6,7 +6,8 @@ from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import evidence
 from ssgovern.capabilities.rollouts.judging.gates import QUIET_STEPS, STALLED_MS, lacks
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import ALL, Rollout
+from ssgovern.capabilities.rollouts.model import ALL, Alone, Decided, Rollout, SideBySide
+from ssgovern.capabilities.rollouts.states.table import Transition
 from ssgovern.capabilities.rollouts.states.transitions import (
     PAUSE_MS_MIN,
     act_on,
@@ -16,8 +17,8 @@ from ssgovern.capabilities.rollouts.states.transitions import (
     enter,
     maybe_renew_lease,
     prepare,
-    wait,
 )
+from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 
 _ALONE_MS = 2 * limits.ROLLOUT_INTERVAL_MS
 """Old instances that return within this time have only restarted."""
@@ -30,22 +31,23 @@ def had_share(rollout: Rollout) -> bool:
 
 def time_replacement(rollout: Rollout, now_ms: int) -> None:
     """Record since when the new instances have replaced the old ones without having won."""
-    is_struck_worker = rollout.is_worker and rollout.strikes
+    is_struck_worker = rollout.evidence.is_worker and rollout.strikes
     is_replaced = rollout.serves_alone and rollout.percent != ALL and not is_struck_worker
-    rollout.alone_since_ms = (rollout.alone_since_ms or now_ms) if is_replaced else 0
+    rollout.mode = SideBySide((rollout.mode.replaced_ms or now_ms) if is_replaced else 0)
 
 
 def is_left_alone(rollout: Rollout, now_ms: int) -> bool:
     """Whether the old instances have been gone for longer than a restart takes."""
-    return 0 < rollout.alone_since_ms <= now_ms - _ALONE_MS
+    return 0 < rollout.mode.replaced_ms <= now_ms - _ALONE_MS
 
 
 def go_alone(rollout: Rollout, now_ms: int) -> None:
     """Skip the remaining steps, but not the decision of a person."""
     steps = rollout.plan.steps
-    rollout.is_on_hold |= "confirm" in steps[rollout.step :]
-    rollout.is_alone, rollout.percent, rollout.needed = True, ALL, 0
-    prepare(rollout, len(steps) - 1, now_ms)
+    is_on_hold = rollout.is_on_hold or "confirm" in steps[rollout.step :]
+    rollout.phase = rollout.running._replace(percent=ALL, needed=0, is_on_hold=is_on_hold)
+    prepare(rollout, Transition.GO_ALONE, len(steps) - 1, now_ms)
+    rollout.mode = Alone(rollout.mode.replaced_ms)
 
 
 def proceed_alone(rollout: Rollout, seen: Seen) -> None:
@@ -53,21 +55,23 @@ def proceed_alone(rollout: Rollout, seen: Seen) -> None:
     now_ms, plan = seen.now_ms, rollout.plan
     is_forced = not plan.watch_s and any(each.cause == "promoted" for each in rollout.events)
     if rollout.state == "starting" and seen.behind is not None:
-        wait(rollout, *seen.behind)
+        rollout.wait = seen.behind
     elif rollout.state == "starting":
-        prepare(rollout, len(plan.steps) - 1, now_ms)
+        prepare(rollout, Transition.PREPARE, len(plan.steps) - 1, now_ms)
     elif seen.old and (rollout.percent or seen.new >= rollout.wanted_new):
-        rollout.is_alone, rollout.percent, rollout.alone_since_ms = False, 0, 0
-        rollout.old_instances = rollout.wanted_old = max(seen.old, rollout.old_instances)
+        old = max(seen.old, rollout.fleet.old_instances)
+        rollout.fleet = rollout.fleet._replace(old_instances=old, wanted_old=old)
+        rollout.phase = rollout.running._replace(percent=0)
         evidence.begin_try(rollout, now_ms)
-        prepare(rollout, rollout.step if is_forced else 0, now_ms)
+        prepare(rollout, Transition.REJOIN, rollout.step if is_forced else 0, now_ms)
+        rollout.mode = SideBySide()
     elif rollout.state == "watching":
         _watch_alone(rollout, seen)
     elif seen.new and seen.before and not is_forced:
         from_ms = now_ms + (PAUSE_MS_MIN if rollout.strikes else 0)
         evidence.begin_in_place(rollout, seen.before, from_ms)
-        rollout.percent, rollout.shifted_ms = ALL, from_ms
-        enter(rollout, "watching", now_ms)
+        rollout.phase, rollout.shifted_ms = rollout.running._replace(percent=ALL), from_ms
+        enter(rollout, Transition.WATCH_ALONE, now_ms)
     elif seen.new < rollout.wanted_new:
         await_instances(rollout, now_ms)
     elif is_forced or seen.before is not None:
@@ -75,7 +79,7 @@ def proceed_alone(rollout: Rollout, seen: Seen) -> None:
     elif seen.blind and now_ms - rollout.since_ms >= 1000 * plan.step_s:
         _end_alone(rollout, now_ms, "no-counts")
     elif seen.blind:
-        wait(rollout, "counts", seen.blind)
+        rollout.wait = Wait(WaitKind.COUNTS, seen.blind)
 
 
 def _watch_alone(rollout: Rollout, seen: Seen) -> None:
@@ -91,16 +95,17 @@ def _watch_alone(rollout: Rollout, seen: Seen) -> None:
     elif lacking is None:
         _end_alone(rollout, now_ms, "")
     elif now_ms >= deadline_ms + STALLED_MS:
-        _end_alone(rollout, now_ms, "no-counts" if seen.blind or rollout.gaps_ms else "few-calls")
+        has_gaps = seen.blind or rollout.evidence.gaps_ms
+        _end_alone(rollout, now_ms, "no-counts" if has_gaps else "few-calls")
     else:
-        wait(rollout, *lacking)
+        rollout.wait = lacking
 
 
 def _end_alone(rollout: Rollout, now_ms: int, unjudged: str) -> None:
     if rollout.is_on_hold:
         return
-    rollout.unjudged = unjudged
-    decide(rollout, "retiring", now_ms)
+    decide(rollout, Transition.PROMOTE, now_ms)
+    rollout.phase = Decided("retiring", unjudged=unjudged)
     if not (unjudged or had_share(rollout)):
         # A supervisor may restart the crashed version that this hotfix replaces, so keep it out.
-        add_kept_out(rollout, rollout.old_versions)
+        add_kept_out(rollout, rollout.fleet.old_versions)

@@ -1,7 +1,7 @@
 """A rollout's state machine. What the driver saw comes in, and the rollout's progress changes.
 
 The machine has no effects. Rules, marks and trials are derived from its state (`steering`), so a
-driver can take over at any point.
+driver can take over at any point. `table.py` lists the transitions, and `waits.py` the waits.
 
 Invariants: a step passes only on counts or by a person's command, or the verdict says "not judged".
 The judge runs in every state with traffic. A decided outcome never changes. The wanted number of a
@@ -22,13 +22,15 @@ from ssgovern.capabilities.rollouts.judging.gates import (
     lacks_readers,
 )
 from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
-from ssgovern.capabilities.rollouts.model import ALARM_WAIT, ALL, Cause, Rollout
+from ssgovern.capabilities.rollouts.model import ALL, Cause, Decided, Rollout
 from ssgovern.capabilities.rollouts.states import in_place
+from ssgovern.capabilities.rollouts.states.table import Transition
 from ssgovern.capabilities.rollouts.states.transitions import (
     PAUSE_MS_MIN,
     act_on,
     await_instances,
     decide,
+    discard,
     enter,
     keep_out,
     maybe_renew_lease,
@@ -36,9 +38,9 @@ from ssgovern.capabilities.rollouts.states.transitions import (
     prepare,
     retry,
     shift,
-    wait,
     withdraw,
 )
+from ssgovern.capabilities.rollouts.waits import NO_WAIT, URGENT, Wait, WaitKind
 from ssgovern.errors import NotFoundError, RevisionConflictError
 
 Command = Literal["approve", "promote", "promote-all", "hold", "abort"]
@@ -48,24 +50,27 @@ _NOTHING_MS = 60_000
 
 def propose(rollout: Rollout, now_ms: int, by: str) -> None:
     """Let a rollout wait for a second person's approval."""
-    enter(rollout, "proposed", now_ms, by=by)
-    wait(rollout, "approval")
+    enter(rollout, Transition.PROPOSE, now_ms, by=by)
+    rollout.wait = Wait(WaitKind.APPROVAL)
 
 
 def begin(rollout: Rollout, now_ms: int, by: str, cause: Cause = "") -> None:
     """Start a rollout that needs no further approval."""
     evidence.exclude_before(rollout, now_ms - limits.ROLLOUT_BASELINE_MS)
-    rollout.wanted_old = rollout.old_instances if rollout.old_versions or rollout.plan.config else 0
-    rivals = (rollout.plan.to, *rollout.old_versions)
-    rollout.kept_out = [each for each in rollout.kept_out if each not in rivals]
+    fleet, rivals = rollout.fleet, (rollout.plan.to, *rollout.fleet.old_versions)
+    has_old = fleet.old_versions or rollout.plan.config
+    rollout.fleet = fleet._replace(wanted_old=fleet.old_instances if has_old else 0)
+    kept_out = [each for each in rollout.marks.kept_out if each not in rivals]
+    rollout.marks = rollout.marks._replace(kept_out=kept_out)
     evidence.begin_try(rollout, now_ms)
-    enter(rollout, "starting", now_ms, cause, by=by)
+    enter(rollout, Transition.BEGIN, now_ms, cause, by=by)
 
 
 def needs_acknowledgement(rollout: Rollout) -> bool:
     """Whether `advance` will look at `Seen.behind`."""
-    is_leaving = rollout.state in ("retiring", "reverting") and not rollout.acknowledged_ms
-    return is_leaving or rollout.state in ("starting", "shifting")
+    if isinstance(rollout.phase, Decided):
+        return not (rollout.is_over or rollout.phase.acknowledged_ms)
+    return rollout.state in ("starting", "shifting")
 
 
 def needs_counts(rollout: Rollout) -> bool:
@@ -90,18 +95,18 @@ def needs_history(rollout: Rollout) -> bool:
 
 def advance(rollout: Rollout, seen: Seen) -> None:
     """Make at most one transition."""
-    rollout.running_new, rollout.running_old = seen.new, seen.old
+    rollout.fleet = rollout.fleet._replace(running_new=seen.new, running_old=seen.old)
     assert rollout.state != "proposed", "nobody drives a rollout before its approval"
-    wait(rollout, "")
+    rollout.wait = NO_WAIT
     keep_out(rollout)
     evidence.note(rollout, seen)
-    if rollout.state in ("retiring", "reverting"):
-        _leave(rollout, seen)
-    elif rollout.is_decided:
+    if rollout.is_over:
         return
+    if isinstance(rollout.phase, Decided):
+        _leave(rollout, rollout.phase, seen)
     # A hotfix for a version that is down begins under the very alarms that it is to end.
     elif seen.veto is not None and (not rollout.is_alone or in_place.had_share(rollout)):
-        decide(rollout, "reverting", seen.now_ms, *seen.veto)
+        decide(rollout, Transition.ROLL_BACK, seen.now_ms, *seen.veto)
     elif rollout.is_alone:
         in_place.proceed_alone(rollout, seen)
     else:
@@ -114,7 +119,7 @@ def _advance_side_by_side(rollout: Rollout, seen: Seen) -> None:
         in_place.go_alone(rollout, seen.now_ms)
     elif rollout.state == "withdrawn":
         _pause(rollout, seen)
-    elif rollout.percent and seen.now_ms >= rollout.until_ms:
+    elif rollout.percent and seen.now_ms >= rollout.running.until_ms:
         # Callers have fallen back by their own clocks. That is no fault of the new version.
         withdraw(rollout, seen.now_ms, "unjudged")
     else:
@@ -127,37 +132,39 @@ def _advance_side_by_side(rollout: Rollout, seen: Seen) -> None:
 
 def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
     """Apply a person's command. Raises RevisionConflictError if it does not fit the state."""
-    state = rollout.state
+    state, phase = rollout.state, rollout.phase
     if command == "abort" and state in ("reverting", "rolled-back"):
         return
-    if command == "promote" and state in ("retiring", "reverting") and not rollout.acknowledged_ms:
-        rollout.acknowledged_ms = now_ms
-        rollout.needs_winner &= rollout.waits_for != "winner"
+    if command == "promote" and isinstance(phase, Decided) and needs_acknowledgement(rollout):
+        needs_winner = phase.needs_winner and rollout.wait.kind is not WaitKind.WINNER
+        rollout.phase = phase._replace(acknowledged_ms=now_ms, needs_winner=needs_winner)
         note(rollout, now_ms, "promoted", by=by)
     elif rollout.is_decided:
         advice = ": to go back, roll out the old version" if command == "abort" else ""
-        if rollout.plan.to in rollout.kept_out:
+        if rollout.plan.to in rollout.marks.kept_out:
             advice = ": `admit` lets its version in, or start it again"
         raise RevisionConflictError(f"rollout {rollout.number} is {state}{advice}")
+    elif command == "abort" and state == "proposed":
+        discard(rollout, now_ms, by)
     elif command == "abort":
-        decide(rollout, "reverting", now_ms, "aborted", by=by)
+        decide(rollout, Transition.ROLL_BACK, now_ms, "aborted", by=by)
     elif (command == "approve") != (state == "proposed"):
         raise RevisionConflictError(f"rollout {rollout.number} is {state}: cannot {command} it")
     elif command == "approve":
         begin(rollout, now_ms, by, "approved")
     elif command == "hold":
         if not rollout.is_on_hold:
-            rollout.is_on_hold = True
+            rollout.phase = rollout.running._replace(is_on_hold=True)
             note(rollout, now_ms, "hold", by=by)
     elif command == "promote" and rollout.is_on_hold:
-        rollout.is_on_hold, rollout.since_ms = False, now_ms
+        rollout.phase, rollout.since_ms = rollout.running._replace(is_on_hold=False), now_ms
         note(rollout, now_ms, "resumed", by=by)
     elif command == "promote" and (rollout.awaits_recovery or rollout.awaits_callers):
         evidence.accept_harm(rollout)
         retry(rollout, now_ms, "resumed", by)
     elif command == "promote" and rollout.awaits_alarm:
-        rollout.accepted_episode = rollout.critical[-1].episode
-        enter(rollout, state, now_ms, "resumed", by=by)
+        rollout.accepted_episode = rollout.evidence.critical[-1].episode
+        enter(rollout, Transition.ACCEPT_ALARM, now_ms, "resumed", by=by)
     else:
         _promote(rollout, now_ms, by, to_the_end=command == "promote-all")
 
@@ -169,41 +176,43 @@ def admit(rollout: Rollout, version: str) -> None:
             f"rollout {rollout.number} is {rollout.state}: let it end first"
         )
     keep_out(rollout)
-    out = rollout.kept_out
+    out = rollout.marks.kept_out
     version = version or (out[0] if len(out) == 1 else "")
     if version not in out:
         choice = f"name one of {', '.join(out)}" if out else "no version is kept out"
         raise NotFoundError(f"cannot admit {version or 'a version'}: {choice}")
-    rollout.kept_out = [each for each in out if each != version]
-    rollout.admitted.append(version)
-    if hold := rollout.hold:
-        hold.begin([*hold.holds, version])
-    rollout.is_tidy |= version in (
-        rollout.old_versions if rollout.state == "done" else [rollout.plan.to]
+    losers = rollout.fleet.old_versions if rollout.state == "done" else [rollout.plan.to]
+    marks, hold = rollout.marks, rollout.hold
+    rollout.marks = marks._replace(
+        kept_out=[each for each in out if each != version],
+        admitted=[*marks.admitted, version],
+        takeover=hold.holding([*hold.holds, version]) if hold else marks.takeover,
+        is_tidy=marks.is_tidy or version in losers,
     )
 
 
 def is_stalled(rollout: Rollout, now_ms: int) -> bool:
     """Whether the rollout has waited so long for evidence or callers that a person should know."""
-    if rollout.is_on_hold or rollout.waits_for in ("", "approval", "instances", "time"):
+    kind = rollout.wait.kind
+    if rollout.is_on_hold or kind.category in ("", "approval", "instances", "time"):
         return False
     if rollout.still_serves:
         # Otherwise the message about the verdict has said so.
         return not (rollout.verdict and rollout.verdict.is_alone)
-    if rollout.waits_detail in ("unrecovered", "harmed-again", "caller-again", "critical"):
+    if kind in URGENT:
         return True
-    if rollout.awaits_callers and rollout.waits_for == "calls":
+    if rollout.awaits_callers and kind.category == "calls":
         return False
     if rollout.is_alone and rollout.state == "watching":
         return False
     if rollout.state == "withdrawn":
         return rollout.events[-1].cause == "unjudged" or _has_waited(rollout, now_ms, 1)
-    if (rollout.waits_for, rollout.waits_detail) == ("calls", "nothing"):
+    if kind is WaitKind.NOTHING:
         return now_ms - rollout.since_ms >= _NOTHING_MS
-    if rollout.waits_detail.startswith(ALARM_WAIT):
+    if kind in (WaitKind.ALARM_PENDING, WaitKind.ALARM_UNREAD):
         return _has_waited(rollout, now_ms, 1)
-    has_half = rollout.tally.compared_calls - rollout.step_from_calls >= rollout.plan.calls / 2
-    return _has_waited(rollout, now_ms, 3 if rollout.waits_for == "calls" and has_half else 1)
+    has_half = rollout.step_calls >= rollout.plan.calls / 2
+    return _has_waited(rollout, now_ms, 3 if kind.category == "calls" and has_half else 1)
 
 
 def _has_waited(rollout: Rollout, now_ms: int, times: int) -> bool:
@@ -216,42 +225,43 @@ def _promote(rollout: Rollout, now_ms: int, by: str, *, to_the_end: bool) -> Non
         raise RevisionConflictError(
             f"rollout {rollout.number} is {rollout.state}, so there is no step to pass yet"
         )
-    rollout.is_on_hold = False
+    rollout.phase = rollout.running._replace(is_on_hold=False)
     if to_the_end:
-        rollout.plan.watch_s = 0
-        rollout.accepted_episode = max((e.episode for e in rollout.critical), default=0)
+        rollout.plan = rollout.plan.model_copy(update={"watch_s": 0})
+        rollout.accepted_episode = max((e.episode for e in rollout.evidence.critical), default=0)
     if rollout.percent == ALL:
-        decide(rollout, "retiring", now_ms, "promoted", by=by)
+        decide(rollout, Transition.PROMOTE, now_ms, "promoted", by=by)
         return
     if rollout.awaits_recovery:
         evidence.accept_harm(rollout)
     if rollout.state == "withdrawn":
         evidence.begin_try(rollout, now_ms)
     step = len(rollout.plan.steps) - 1 if to_the_end else rollout.step + 1
-    prepare(rollout, step, now_ms, "promoted", by)
+    prepare(rollout, Transition.SKIP, step, now_ms, "promoted", by)
 
 
 def _proceed(rollout: Rollout, seen: Seen) -> None:
     now_ms, step = seen.now_ms, rollout.plan.steps[rollout.step]
     if rollout.state in ("starting", "shifting") and seen.behind is not None:
-        wait(rollout, *seen.behind)
+        rollout.wait = seen.behind
     elif rollout.state == "starting":
         # The approval may have come long after the plan.
-        rollout.old_instances = rollout.wanted_old = seen.old or rollout.old_instances
-        prepare(rollout, 0, now_ms)
+        old = seen.old or rollout.fleet.old_instances
+        rollout.fleet = rollout.fleet._replace(old_instances=old, wanted_old=old)
+        prepare(rollout, Transition.PREPARE, 0, now_ms)
     elif rollout.state == "shifting":
-        enter(rollout, "watching" if step == ALL else "judging", now_ms)
+        enter(rollout, Transition.WATCH if step == ALL else Transition.JUDGE, now_ms)
     elif rollout.state == "preparing" and seen.new < rollout.wanted_new:
         await_instances(rollout, now_ms)
     elif rollout.state == "held":
         return
     elif seen.blind and not (step == ALL and not rollout.plan.watch_s):
-        wait(rollout, "counts", seen.blind)
+        rollout.wait = Wait(WaitKind.COUNTS, seen.blind)
     elif rollout.holding_alarms and not _is_retry(rollout):
-        wait(rollout, "calls", "critical")
+        rollout.wait = Wait(WaitKind.CRITICAL)
     elif rollout.state == "preparing":
         if step == "confirm":
-            enter(rollout, "held", now_ms)
+            enter(rollout, Transition.ASK_PERSON, now_ms)
         elif not rollout.is_on_hold:
             shift(rollout, step, now_ms)
     elif (
@@ -259,13 +269,13 @@ def _proceed(rollout: Rollout, seen: Seen) -> None:
         or lacks(rollout, seen.doubtful)
         or caller_blame.lacks_callers(rollout)
     ):
-        wait(rollout, *lacking)
+        rollout.wait = lacking
     elif rollout.is_on_hold:
         return
     elif step == ALL:
-        decide(rollout, "retiring", now_ms)
+        decide(rollout, Transition.PROMOTE, now_ms)
     else:
-        prepare(rollout, rollout.step + 1, now_ms, tally=rollout.tally)
+        prepare(rollout, Transition.PASS_STEP, rollout.step + 1, now_ms)
 
 
 def _is_retry(rollout: Rollout) -> bool:
@@ -276,41 +286,43 @@ def _is_retry(rollout: Rollout) -> bool:
 
 def _pause(rollout: Rollout, seen: Seen) -> None:
     if seen.blind:
-        wait(rollout, "counts", seen.blind)
+        rollout.wait = Wait(WaitKind.COUNTS, seen.blind)
     elif rollout.baseline and rollout.awaits_recovery:
-        wait(rollout, *evidence.weigh_recovery(rollout, rollout.baseline, seen))
+        rollout.wait = evidence.weigh_recovery(rollout, rollout.baseline, seen)
     elif rollout.caller_watch and rollout.awaits_callers:
         outcome = caller_blame.weigh_recovery(rollout, rollout.caller_watch, seen)
         if isinstance(outcome, Verdict):
             act_on(rollout, outcome, seen.now_ms)
         else:
-            wait(rollout, *outcome)
+            rollout.wait = outcome
     elif seen.now_ms - rollout.since_ms < max(PAUSE_MS_MIN, 500 * rollout.plan.step_s):
-        wait(rollout, "time")
+        rollout.wait = Wait(WaitKind.TIME)
     elif not rollout.is_on_hold:
         retry(rollout, seen.now_ms)
 
 
-def _leave(rollout: Rollout, seen: Seen) -> None:
+def _leave(rollout: Rollout, phase: Decided, seen: Seen) -> None:
     is_promoted = rollout.state == "retiring"
     winners, losers = (seen.new, seen.old) if is_promoted else (seen.old, seen.new)
     has_callers = not rollout.plan.config and losers
-    if has_callers and not winners and rollout.needs_winner and rollout.old_versions:
+    if has_callers and not winners and phase.needs_winner and rollout.fleet.old_versions:
         # Callers fall back to the loser, so they have to leave it again later.
-        rollout.acknowledged_ms = 0
-        wait(rollout, "winner")
+        rollout.phase = phase._replace(acknowledged_ms=0)
+        rollout.wait = Wait(WaitKind.WINNER)
         return
-    if not rollout.acknowledged_ms:
+    if not phase.acknowledged_ms:
         if seen.behind is not None:
-            wait(rollout, *seen.behind)
+            rollout.wait = seen.behind
             return
-        rollout.acknowledged_ms = seen.now_ms
-    is_draining = has_callers and (is_promoted or rollout.has_callers or not rollout.is_worker)
-    if is_draining and seen.now_ms - rollout.acknowledged_ms < 1000 * rollout.plan.grace_s:
-        wait(rollout, "time")
+        rollout.phase = phase = phase._replace(acknowledged_ms=seen.now_ms)
+    is_called = rollout.setup.has_callers or not rollout.evidence.is_worker
+    is_draining = has_callers and (is_promoted or is_called)
+    if is_draining and seen.now_ms - phase.acknowledged_ms < 1000 * rollout.plan.grace_s:
+        rollout.wait = Wait(WaitKind.TIME)
         return
     if not is_promoted:
-        rollout.wanted_new = 0
+        rollout.fleet = rollout.fleet._replace(wanted_new=0)
     elif not rollout.plan.config:
-        rollout.wanted_old = 0
-    enter(rollout, "done" if is_promoted else "rolled-back", seen.now_ms)
+        rollout.fleet = rollout.fleet._replace(wanted_old=0)
+    how = Transition.END_PROMOTED if is_promoted else Transition.END_ROLLED_BACK
+    enter(rollout, how, seen.now_ms)

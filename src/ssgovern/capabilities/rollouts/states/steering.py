@@ -62,8 +62,8 @@ def serving(rollout: Rollout, instances: Sequence[Instance]) -> list[Instance]:
         for each in instances
         if each.status is Status.UP
         and each.healthy
-        and (each.enabled or each.id in rollout.disabled)
-        and (each.weight > 0 or each.id in rollout.weights)
+        and (each.enabled or each.id in rollout.marks.disabled)
+        and (each.weight > 0 or each.id in rollout.marks.weights)
         and takes_part(each)
     ]
 
@@ -72,32 +72,32 @@ def sides_of(rollout: Rollout, instances: Sequence[Instance]) -> Sides:
     """Divide the serving instances between the new and the old version."""
     found = serving(rollout, instances)
     if rollout.plan.config:
-        new = [each for each in found if rollout.percent == ALL or each.id in rollout.cohort]
+        new = [each for each in found if rollout.percent == ALL or each.id in rollout.marks.cohort]
         return Sides(new, [each for each in found if each not in new])
     return Sides(
         [each for each in found if each.version == rollout.plan.to],
-        [each for each in found if each.version in rollout.old_versions],
+        [each for each in found if each.version in rollout.fleet.old_versions],
     )
 
 
 def note_old_versions(rollout: Rollout, instances: Sequence[Instance]) -> None:
     """Record the versions that are listed, in a rollout that began without a healthy old one."""
     listed = {each.version for each in instances if takes_part(each)}
-    others = listed - {rollout.plan.to, *rollout.kept_out}
-    rollout.old_versions = sorted({*rollout.old_versions, *others})
+    old = {*rollout.fleet.old_versions} | (listed - {rollout.plan.to, *rollout.marks.kept_out})
+    rollout.fleet = rollout.fleet._replace(old_versions=sorted(old))
 
 
 def losers(rollout: Rollout, sides: Sides) -> list[Instance]:
     """Return the instances that still need the rule of a decided rollout to keep calls away."""
-    if rollout.plan.config or rollout.is_tidy:
+    if rollout.plan.config or rollout.marks.is_tidy:
         return []
     return sides.old if rollout.state in PROMOTED else sides.new
 
 
 def note_applied(rollout: Rollout, instances: Sequence[Instance]) -> None:
     """Record that the route, the marks and the trial are as the state calls for."""
-    rollout.admitted = []
-    rollout.is_tidy |= rollout.is_over and not losers(rollout, sides_of(rollout, instances))
+    is_tidy = rollout.is_over and not losers(rollout, sides_of(rollout, instances))
+    rollout.marks = rollout.marks._replace(admitted=[], is_tidy=rollout.marks.is_tidy or is_tidy)
 
 
 class Mark(NamedTuple):
@@ -122,18 +122,19 @@ def plan_marks(rollout: Rollout, instances: Sequence[Instance]) -> list[Mark]:
 
 def _plan_switches(rollout: Rollout, instances: Sequence[Instance], sides: Sides) -> list[Mark]:
     is_enabled = _switches_of_sides(rollout, sides) | _switches_of_others(rollout, instances)
-    before, rollout.disabled, marks = rollout.disabled, {}, []
+    before, disabled, marks = rollout.marks.disabled, {}, []
     for each in instances:
         if each.enabled and is_enabled.get(each.id) is False:
-            rollout.disabled[each.id] = each.version
+            disabled[each.id] = each.version
             marks.append(Mark(each, enabled=False))
         elif not each.enabled and each.id in before:
-            rollout.disabled[each.id] = before[each.id]
+            disabled[each.id] = before[each.id]
             is_replaced = each.version != before[each.id]
             if is_enabled.get(each.id, is_replaced or not takes_part(each)):
                 marks.append(Mark(each, enabled=True))
             else:
-                rollout.disabled[each.id] = each.version
+                disabled[each.id] = each.version
+    rollout.marks = rollout.marks._replace(disabled=disabled)
     return marks
 
 
@@ -141,7 +142,7 @@ def _switches_of_sides(rollout: Rollout, sides: Sides) -> dict[str, bool]:
     """Return the instances of both versions that must be enabled or disabled now."""
     state = rollout.state
     # In a rollout of configuration, a mark is that of an earlier rollout's loser.
-    if rollout.plan.config or rollout.is_tidy or state == "proposed":
+    if rollout.plan.config or rollout.marks.is_tidy or state == "proposed":
         return {}
     off, on = (sides.old, sides.new) if state in PROMOTED else (sides.new, sides.old)
     if not on or (state not in PROMOTED and (rollout.percent or state == "held")):
@@ -152,8 +153,9 @@ def _switches_of_sides(rollout: Rollout, sides: Sides) -> dict[str, bool]:
 
 def _switches_of_others(rollout: Rollout, instances: Sequence[Instance]) -> dict[str, bool]:
     """Return the same for the versions that are kept out or have just been admitted."""
-    is_needed = all(each.version in rollout.kept_out for each in serving(rollout, instances))
-    switches = dict.fromkeys(rollout.admitted, True) | dict.fromkeys(rollout.kept_out, is_needed)
+    admitted, kept_out = rollout.marks.admitted, rollout.marks.kept_out
+    is_needed = all(each.version in kept_out for each in serving(rollout, instances))
+    switches = dict.fromkeys(admitted, True) | dict.fromkeys(kept_out, is_needed)
     # An instance is disabled before it is healthy, so that no caller finds it in between.
     known = (each for each in instances if takes_part(each) and each.version in switches)
     return {each.id: switches[each.version] for each in known}
@@ -167,14 +169,15 @@ def _plan_weights(rollout: Rollout, instances: Sequence[Instance], sides: Sides)
     percent = min(rollout.percent, _WEIGHED_PERCENT_MAX)
     total = sum(each.weight for each in sides.old) * percent / (ALL - percent)
     weight = min(round(total / (len(weighed) or 1), 2), core_limits.WEIGHT_MAX)
-    before, rollout.weights, marks = rollout.weights, {}, []
+    before, weights, marks = rollout.marks.weights, {}, []
     for each in instances:
         own = before.get(each.id, each.weight)
         wanted = weight if each.id in weighed else own
         if each.id in weighed or each.weight != own:
-            rollout.weights[each.id] = own
+            weights[each.id] = own
         if each.weight != wanted:
             marks.append(Mark(each, weight=wanted))
+    rollout.marks = rollout.marks._replace(weights=weights)
     return marks
 
 
@@ -188,7 +191,7 @@ def route_text(rollout: Rollout, *, has_losers: bool = True) -> str:
     """
     rules = _rules(rollout, has_losers=has_losers)
     place: dict[str, object] = {"order": ROLLOUT_ORDER}
-    if taken := rollout.takeover:
+    if taken := rollout.marks.takeover:
         rules, place = rules or [{"name": "every version"}], {"order": taken.order}
         if taken.earlier:
             place["match"] = {"not": {"any": taken.earlier}}
@@ -211,12 +214,12 @@ def has_hold(route: ConfigVersion) -> bool:
 
 def _rules(rollout: Rollout, *, has_losers: bool) -> list[dict[str, object]]:
     def but(*versions: str) -> list[str]:
-        return [f"!{_pattern(e)}" for e in dict.fromkeys((*versions, *rollout.kept_out)) if e]
+        return [f"!{_pattern(e)}" for e in dict.fromkeys((*versions, *rollout.marks.kept_out)) if e]
 
-    to, olds = "" if rollout.state == "proposed" else rollout.plan.to, rollout.old_versions
+    to, olds = "" if rollout.state == "proposed" else rollout.plan.to, rollout.fleet.old_versions
     if (hold := rollout.hold) and not hold.yielded_ms and all(hold.holds):
         return [{"name": _ACCEPTED, "to": {"version": [*map(_pattern, hold.holds)]}}]
-    if rollout.state in ROLLED_BACK and to and not rollout.is_tidy:
+    if rollout.state in ROLLED_BACK and to and not rollout.marks.is_tidy:
         return [{"name": "not the new version", "to": {"version": but(to)}}]
     if not (to and olds) or (rollout.is_over and not has_losers):
         return [{"name": KEEPING_OUT, "to": {"version": but()}}] if but() else []
@@ -233,7 +236,7 @@ def _rules(rollout: Rollout, *, has_losers: bool) -> list[dict[str, object]]:
 
 
 def _share(rollout: Rollout, new: list[str], old: list[str]) -> dict[str, object]:
-    until = datetime.fromtimestamp(rollout.until_ms // 1000, UTC).isoformat()
+    until = datetime.fromtimestamp(rollout.running.until_ms // 1000, UTC).isoformat()
     if rollout.percent == ALL:
         return {"until": until, "to": {"version": new}}
     parts = round(100 * rollout.percent)
@@ -267,7 +270,7 @@ def _quoted(value: object) -> str:
 def choose_cohort(rollout: Rollout, instances: Sequence[Instance]) -> None:
     """Choose the instances that try an item's version. A wider step keeps the earlier ones."""
     if not 0 < rollout.percent < ALL:
-        rollout.cohort = []
+        rollout.marks = rollout.marks._replace(cohort=[])
     if rollout.state != "shifting" or rollout.percent == ALL:
         return
     found = [each for each in serving(rollout, instances) if each.enabled]
@@ -276,15 +279,16 @@ def choose_cohort(rollout: Rollout, instances: Sequence[Instance]) -> None:
     units: dict[str, list[str]] = {}
     for each in found:
         units.setdefault(each.host if by_host else each.id, []).append(each.id)
-    ordered = sorted(units, reverse=bool(rollout.strikes))
-    ordered.sort(key=lambda unit: not {*units[unit]} & {*rollout.cohort})
-    wanted = min(math.ceil(rollout.percent * rollout.old_instances / ALL), len(found) - 1)
+    cohort, ordered = [*rollout.marks.cohort], sorted(units, reverse=bool(rollout.strikes))
+    ordered.sort(key=lambda unit: not {*units[unit]} & {*cohort})
+    wanted = min(math.ceil(rollout.percent * rollout.fleet.old_instances / ALL), len(found) - 1)
     for unit in ordered[:-1]:
-        added = [each for each in units[unit] if each not in rollout.cohort]
-        is_full = len(rollout.cohort) + len(added) > limits.ROLLOUT_COHORT_MAX
-        if len(rollout.cohort) < wanted and not is_full:
-            rollout.cohort += added
-    rollout.needed = len(rollout.cohort)
+        added = [each for each in units[unit] if each not in cohort]
+        is_full = len(cohort) + len(added) > limits.ROLLOUT_COHORT_MAX
+        if len(cohort) < wanted and not is_full:
+            cohort += added
+    rollout.marks = rollout.marks._replace(cohort=cohort)
+    rollout.phase = rollout.running._replace(needed=len(cohort))
 
 
 class Restore(NamedTuple):
@@ -296,28 +300,29 @@ class Restore(NamedTuple):
 
 def is_foreign(rollout: Rollout, newest: ConfigVersion) -> bool:
     """Whether somebody else has changed the item since the rollout began."""
-    return newest.version != rollout.new_config and newest.author != author_of(rollout)
+    return newest.version != rollout.setup.new_config and newest.author != author_of(rollout)
 
 
 def plan_trial(
     rollout: Rollout, present: ConfigVersion, newest: ConfigVersion, instances: Sequence[Instance]
 ) -> Restore | None:
     """Return the next version that the item needs, or None if it has the right ones."""
-    is_new = present.author == author_of(rollout) and present.restores == rollout.new_config
+    old, new = rollout.setup.old_config, rollout.setup.new_config
+    is_new = present.author == author_of(rollout) and present.restores == new
     if is_new:
-        return None if rollout.percent == ALL else Restore(rollout.old_config)
+        return None if rollout.percent == ALL else Restore(old)
     if is_foreign(rollout, newest):
         return None
     if rollout.percent == ALL:
-        return Restore(rollout.new_config)
-    if not rollout.cohort:
-        is_untouched = newest.version == rollout.new_config and rollout.state not in ROLLED_BACK
-        return None if is_untouched or newest.audience is None else Restore(rollout.old_config)
-    members = [each for each in instances if each.id in rollout.cohort]
-    shared = {each.host for each in instances if each.id not in rollout.cohort}
+        return Restore(new)
+    if not rollout.marks.cohort:
+        is_untouched = newest.version == new and rollout.state not in ROLLED_BACK
+        return None if is_untouched or newest.audience is None else Restore(old)
+    members = [each for each in instances if each.id in rollout.marks.cohort]
+    shared = {each.host for each in instances if each.id not in rollout.marks.cohort}
     names = {each.address for each in members} | ({each.host for each in members} - shared)
     # A member that restarts must find the same version again.
     is_kept = newest.audience is not None and newest.author == author_of(rollout)
     if not names or (is_kept and newest.audience and names <= {*newest.audience.names}):
         return None
-    return Restore(rollout.new_config, Audience(names=tuple(sorted(names))))
+    return Restore(new, Audience(names=tuple(sorted(names))))

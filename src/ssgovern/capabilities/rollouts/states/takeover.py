@@ -65,35 +65,36 @@ def _selectors(rule: RouteRule) -> list[Labels]:
 
 def follow(rollout: Rollout, route: TeamRoute | None) -> None:
     """Keep the rollout before the team's rule. A hold ends when the team changes that rule."""
-    if route is None:
-        rollout.takeover = None
-        return
-    if rollout.takeover is None or rollout.takeover.digest != route.digest:
+    taken = rollout.marks.takeover if route else None
+    if route and (taken is None or taken.digest != route.digest):
         is_steering = rollout.plan.to and not rollout.is_decided
-        rollout.takeover = Takeover(digest=route.digest) if is_steering else None
-    if taken := rollout.takeover:
-        taken.rule, taken.sticky = route.rule.id, route.rule.sticky
-        taken.order, taken.earlier = route.rule.order - 1, route.earlier
+        taken = Takeover(digest=route.digest) if is_steering else None
+    if route and taken:
+        rule = {"rule": route.rule.id, "sticky": route.rule.sticky, "order": route.rule.order - 1}
+        taken = taken.model_copy(update={**rule, "earlier": route.earlier})
+    rollout.marks = rollout.marks._replace(takeover=taken)
 
 
 def watch_hold(rollout: Rollout, serving: Sequence[Instance], now_ms: int) -> None:
     """Let the hold yield while another version replaces the winner's instances."""
-    if (hold := rollout.hold) is None:
+    if rollout.hold is None:
         return
+    marks, hold = rollout.marks, rollout.hold.model_copy()
     winners = sum(each.version in hold.holds for each in serving)
-    others = {each.version for each in serving if each.enabled} - {*hold.holds, *rollout.kept_out}
-    if not rollout.is_tidy:
-        others -= {*rollout.old_versions}
+    others = {each.version for each in serving if each.enabled} - {*hold.holds, *marks.kept_out}
+    if not marks.is_tidy:
+        others -= {*rollout.fleet.old_versions}
     if winners >= hold.instances:
         hold.instances, hold.fewer_since_ms = winners, 0
     else:
         hold.fewer_since_ms = hold.fewer_since_ms or now_ms
     is_settled = not hold.instances or 0 < hold.fewer_since_ms <= now_ms - limits.ROLLOUT_HOLD_MS
     if is_settled and others and not winners:
-        hold.begin(sorted(others))
+        hold = hold.holding(sorted(others))
     elif others and winners <= _LEFT_MIN * hold.instances:
         hold.yielded_ms = hold.yielded_ms or now_ms
     else:
         hold.yielded_ms, hold.is_told = 0, False
         if is_settled and winners:
             hold.instances, hold.fewer_since_ms = winners, 0
+    rollout.marks = marks._replace(takeover=hold)

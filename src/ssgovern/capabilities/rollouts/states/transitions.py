@@ -1,6 +1,7 @@
 """The single changes of a rollout's progress, among which `machine` chooses. No I/O.
 
-`act_on` is the only place where a verdict of the judge becomes a transition.
+`act_on` is the only place where a verdict of the judge becomes a transition, and `enter` the only
+one where the state changes.
 """
 
 from __future__ import annotations
@@ -9,7 +10,6 @@ from collections.abc import Sequence
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import evidence
-from ssgovern.capabilities.rollouts.judging.tally import Tally
 from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
 from ssgovern.capabilities.rollouts.model import (
     ALL,
@@ -17,9 +17,10 @@ from ssgovern.capabilities.rollouts.model import (
     Cause,
     Rollout,
     RolloutEvent,
-    State,
-    Wait,
+    moved,
 )
+from ssgovern.capabilities.rollouts.states.table import Transition
+from ssgovern.capabilities.rollouts.waits import NO_WAIT, Wait, WaitKind
 
 _STRIKES_MAX = 2
 PAUSE_MS_MIN = 2 * limits.ROLLOUT_INTERVAL_MS
@@ -31,10 +32,10 @@ def act_on(rollout: Rollout, verdict: Verdict, now_ms: int) -> None:
     if verdict.kind == "strike":
         rollout.strikes += 1
     if verdict.kind == "proof" or rollout.strikes >= _STRIKES_MAX:
-        decide(rollout, "reverting", now_ms, verdict.cause, verdict.detail)
+        decide(rollout, Transition.ROLL_BACK, now_ms, verdict.cause, verdict.detail)
     elif rollout.is_alone:
         # Nothing can be withdrawn. A second look still tells a hiccup from a fault.
-        enter(rollout, "preparing", now_ms, verdict.cause)
+        enter(rollout, Transition.LOOK_AGAIN, now_ms, verdict.cause)
     else:
         if verdict.kind == "strike" and rollout.percent == ALL and not verdict.reader:
             # A baseline cannot tell a bad version from an outage, so compare side by side again.
@@ -53,52 +54,48 @@ def act_on(rollout: Rollout, verdict: Verdict, now_ms: int) -> None:
 def maybe_renew_lease(rollout: Rollout, seen: Seen) -> None:
     """Extend the new version's share, but only while its counts can be read."""
     until_ms = seen.now_ms + limits.ROLLOUT_LEASE_MS
-    if seen.counts is not None and until_ms - rollout.until_ms >= limits.ROLLOUT_RENEWAL_MS:
-        rollout.until_ms = until_ms
+    if seen.counts is not None and until_ms - rollout.running.until_ms >= limits.ROLLOUT_RENEWAL_MS:
+        rollout.phase = rollout.running._replace(until_ms=until_ms)
 
 
 def await_instances(rollout: Rollout, now_ms: int) -> None:
     """Wait for new instances, and roll back if they take too long."""
-    wait(rollout, "instances")
+    rollout.wait = Wait(WaitKind.INSTANCES)
     if not rollout.is_on_hold and now_ms - rollout.since_ms >= 1000 * rollout.plan.ready_s:
-        decide(rollout, "reverting", now_ms, "not-ready")
+        decide(rollout, Transition.ROLL_BACK, now_ms, "not-ready")
 
 
 def prepare(
-    rollout: Rollout,
-    step: int,
-    now_ms: int,
-    cause: Cause = "",
-    by: str = "",
-    tally: Tally | None = None,
+    rollout: Rollout, how: Transition, step: int, now_ms: int, cause: Cause = "", by: str = ""
 ) -> None:
     """Ask for the instances that a step needs."""
     rollout.step = step
     percent = next(each for each in rollout.plan.steps[step:] if each != "confirm")
     # A person who is asked before the first share wants to try the new instances.
     if not rollout.plan.config and (rollout.plan.steps[step] != "confirm" or not rollout.percent):
-        rollout.wanted_new = max(rollout.wanted_new, rollout.instances_for(percent))
-    enter(rollout, "preparing", now_ms, cause, by=by, tally=tally)
+        wanted = max(rollout.wanted_new, rollout.instances_for(percent))
+        rollout.fleet = rollout.fleet._replace(wanted_new=wanted)
+    enter(rollout, how, now_ms, cause, by=by)
 
 
 def shift(rollout: Rollout, percent: float, now_ms: int) -> None:
     """Give the new version a percentage of the traffic."""
     evidence.begin_step(rollout, percent, now_ms)
-    rollout.last_cohort = rollout.cohort
-    rollout.percent, rollout.shifted_ms = percent, now_ms
-    rollout.until_ms = now_ms + limits.ROLLOUT_LEASE_MS
-    rollout.needed = rollout.wanted_new
-    enter(rollout, "shifting", now_ms)
+    rollout.marks = rollout.marks._replace(last_cohort=rollout.marks.cohort)
+    until_ms, needed = now_ms + limits.ROLLOUT_LEASE_MS, rollout.wanted_new
+    rollout.phase = rollout.running._replace(percent=percent, until_ms=until_ms, needed=needed)
+    rollout.shifted_ms = now_ms
+    enter(rollout, Transition.SHIFT, now_ms)
 
 
 def withdraw(rollout: Rollout, now_ms: int, cause: Cause) -> None:
     """Take all traffic from the new version, for now."""
-    rollout.percent = rollout.needed = 0
-    if rollout.is_worker and cause != "unjudged":
+    rollout.phase = rollout.running._replace(percent=0, needed=0)
+    if rollout.evidence.is_worker and cause != "unjudged":
         # No rule keeps a queue's jobs away from an instance.
-        rollout.wanted_new = 0
+        rollout.fleet = rollout.fleet._replace(wanted_new=0)
     evidence.exclude_before(rollout, now_ms + limits.ROLLOUT_INTERVAL_MS)
-    enter(rollout, "withdrawn", now_ms, cause, tally=rollout.tally)
+    enter(rollout, Transition.WITHDRAW, now_ms, cause)
 
 
 def retry(rollout: Rollout, now_ms: int, cause: Cause = "", by: str = "") -> None:
@@ -107,67 +104,68 @@ def retry(rollout: Rollout, now_ms: int, cause: Cause = "", by: str = "") -> Non
     # A strike during a `confirm`, or before the next share, is against the last share.
     tried = rollout.last_share
     step = rollout.plan.steps.index(tried) if 0 < tried < ALL else rollout.step
-    prepare(rollout, step, now_ms, cause, by)
+    prepare(rollout, Transition.RETRY, step, now_ms, cause, by)
 
 
 def decide(
-    rollout: Rollout, state: State, now_ms: int, cause: Cause = "", detail: str = "", by: str = ""
+    rollout: Rollout,
+    how: Transition,
+    now_ms: int,
+    cause: Cause = "",
+    detail: str = "",
+    by: str = "",
 ) -> None:
     """Fix the outcome."""
-    was_proposed = rollout.state == "proposed"
-    rollout.percent = ALL if state == "retiring" else 0
-    rollout.is_on_hold = False
-    enter(rollout, state, now_ms, cause, detail, by, rollout.tally)
-    if was_proposed:
-        # Nobody has approved that it changes anything.
-        rollout.state, rollout.is_tidy, rollout.is_told = "rolled-back", True, True
-        rollout.takeover = rollout.hold
-    elif rollout.takeover and rollout.plan.to:
-        rollout.takeover.begin([rollout.plan.to] if state == "retiring" else rollout.old_versions)
+    enter(rollout, how, now_ms, cause, detail, by)
+    if (taken := rollout.marks.takeover) and rollout.plan.to:
+        winners = [rollout.plan.to] if how is Transition.PROMOTE else rollout.fleet.old_versions
+        rollout.marks = rollout.marks._replace(takeover=taken.holding(winners))
     keep_out(rollout)
+
+
+def discard(rollout: Rollout, now_ms: int, by: str) -> None:
+    """End a proposal. Nobody has approved that it changes anything, so nothing is left to do."""
+    enter(rollout, Transition.DISCARD, now_ms, "aborted", by=by)
+    # Readers find the verdict by this state.
+    rollout.events[-1].state = "reverting"
+    rollout.marks = rollout.marks._replace(is_tidy=True, takeover=rollout.hold)
+    rollout.report = rollout.report._replace(is_told=True)
 
 
 def keep_out(rollout: Rollout) -> None:
     """Keep a rolled-back version out, also one that an older node has rolled back."""
-    if rollout.state in ROLLED_BACK and not rollout.is_tidy:
+    if rollout.state in ROLLED_BACK and not rollout.marks.is_tidy:
         add_kept_out(rollout, [rollout.plan.to])
 
 
 def add_kept_out(rollout: Rollout, versions: Sequence[str]) -> None:
     """Let these versions get no calls until they are admitted."""
-    out = dict.fromkeys(filter(None, (*rollout.kept_out, *versions)))
-    rollout.kept_out = [*out][-limits.ROLLOUT_KEPT_OUT_MAX :]
-
-
-def wait(rollout: Rollout, what: Wait, detail: str = "") -> None:
-    """Record what the rollout waits for."""
-    rollout.waits_for, rollout.waits_detail = what, detail
+    out = dict.fromkeys(filter(None, (*rollout.marks.kept_out, *versions)))
+    rollout.marks = rollout.marks._replace(kept_out=[*out][-limits.ROLLOUT_KEPT_OUT_MAX :])
 
 
 def enter(
     rollout: Rollout,
-    state: State,
+    how: Transition,
     now_ms: int,
     cause: Cause = "",
     detail: str = "",
     by: str = "",
-    tally: Tally | None = None,
 ) -> None:
-    """Change the state, and record that as an event."""
-    rollout.state, rollout.since_ms = state, now_ms
-    wait(rollout, "")
-    note(rollout, now_ms, cause, detail, by, tally)
+    """Make a transition, and record it as an event."""
+    assert how.fits(rollout), f"the table has no {how.name} from {rollout.state} in {rollout.mode}"
+    was_decided = rollout.is_decided
+    rollout.phase = moved(rollout.phase, how.target or rollout.state)
+    rollout.since_ms, rollout.wait = now_ms, NO_WAIT
+    event = note(rollout, now_ms, cause, detail, by)
+    if how in (Transition.PASS_STEP, Transition.WITHDRAW) or rollout.is_decided != was_decided:
+        event.new, event.old = rollout.tally.summaries()
 
 
 def note(
-    rollout: Rollout,
-    now_ms: int,
-    cause: Cause,
-    detail: str = "",
-    by: str = "",
-    tally: Tally | None = None,
-) -> None:
-    """Record an event, with the counts of `tally` if it is given."""
+    rollout: Rollout, now_ms: int, cause: Cause, detail: str = "", by: str = ""
+) -> RolloutEvent:
+    """Record an event, and return it."""
     event = RolloutEvent(
         time_ms=now_ms,
         state=rollout.state,
@@ -177,8 +175,7 @@ def note(
         by=by,
         is_alone=rollout.serves_alone,
     )
-    if tally is not None:
-        event.new, event.old = tally.summaries()
-    rollout.events.append(event)
     # The first event names the start.
-    del rollout.events[1 : max(1, len(rollout.events) + 1 - limits.ROLLOUT_EVENTS_MAX)]
+    first, *later = *rollout.events, event
+    rollout.events = [first, *later[1 - limits.ROLLOUT_EVENTS_MAX :]]
+    return event

@@ -1,0 +1,112 @@
+"""The record and the view are what earlier releases stored and showed.
+
+Each line of `tests/formats/rollouts.jsonl` has a record that the release of one format wrote. The
+lines with a `view` use every field of 0.8.0 between them.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from ssgovern.capabilities.rollouts.judging.intervals import Interval
+from ssgovern.capabilities.rollouts.judging.tally import Calls
+from ssgovern.capabilities.rollouts.judging.verdict import Seen
+from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.record import RolloutRecord, flat_fields, record_of, state_of
+from ssgovern.capabilities.rollouts.states import machine
+from ssgovern.capabilities.rollouts.view import state_shown, view_of
+from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
+
+SAMPLES = Path(__file__).parents[3] / "formats/rollouts.jsonl"
+LINES = [*map(json.loads, SAMPLES.read_text().splitlines())]
+WITH_VIEWS = [each for each in LINES if "view" in each]
+WELL, FAILING = Calls(500, 0, {20.0: 500}), Calls(500, 400, {20.0: 500})
+WAITS_OF_0_8_0 = [
+    *((each, "") for each in ("", "approval", "instances", "calls", "doubt", "time", "winner")),
+    *(("callers", "web at a:1"), ("cohort", "a:1"), ("counts", "gaps everywhere")),
+    *(("doubt", "GET /cart"), ("calls", "alarm-pending a b"), ("calls", "alarm-unread web/a")),
+    *(("calls", each) for each in ("critical", "gaps", "warming", "unfollowed", "readers", "both")),
+    *(("calls", f"caller-{each}") for each in ("counts", "doubt", "recovery", "again")),
+    *(("calls", each) for each in ("recovery", "unrecovered", "harmed-again")),
+    *(("calls", each) for each in ("ejected", "idle", "nothing")),
+]
+
+
+def opened(line: Any) -> Rollout:
+    return state_of(RolloutRecord.model_validate(line["record"]))
+
+
+def of_format(name: str) -> list[Any]:
+    return [each for each in LINES if each["format"] == name and "view" not in each]
+
+
+FORMATS = sorted({each["format"] for each in LINES})
+
+
+@pytest.mark.parametrize("name", FORMATS)
+def test_a_record_is_written_again_as_its_release_wrote_it(name: str) -> None:
+    """So that release can read it. Only a decided rollout loses the fields of a share."""
+    for line in (*of_format(name), *WITH_VIEWS):
+        rollout, wanted = opened(line), {**line["record"]}
+        for field in ("until_ms", "needed") if rollout.is_decided else ():
+            wanted.pop(field, None)
+        assert json.loads(record_of(rollout).model_dump_json(exclude_defaults=True)) == wanted
+
+
+@pytest.mark.parametrize("line", WITH_VIEWS)
+def test_the_view_keeps_every_released_field(line: Any) -> None:
+    view = view_of(opened(line))
+    assert json.loads(view.model_dump_json(include={*line["view"]})) == line["view"]
+    assert len(line["view"]) == 66
+    assert state_shown(view) == opened(line)
+
+
+def test_the_record_has_a_place_for_every_field_of_the_state() -> None:
+    """A field that the record lacks would be lost after each round, without an error."""
+    fields = {name for line in WITH_VIEWS for name in flat_fields(opened(line))}
+    assert fields == RolloutRecord.model_fields.keys()
+
+
+@pytest.mark.parametrize(("calls", "end"), [(WELL, "done"), (FAILING, "rolled-back")])
+@pytest.mark.parametrize("name", FORMATS)
+def test_a_rollout_of_an_earlier_release_is_judged_to_its_end(
+    name: str, calls: Calls, end: str
+) -> None:
+    before = [Interval(each, Calls(), WELL) for each in range(900_000, 1_000_000, 10_000)]
+    running = [each for each in map(opened, of_format(name)) if not each.is_decided]
+    assert len(running) >= 7
+    for rollout in running:
+        counts, old = [], 0 if rollout.is_alone else 2
+        for now_ms in range(rollout.since_ms, rollout.since_ms + 600_000, 10_000):
+            if rollout.state == "held":
+                machine.obey(rollout, "promote", "bob", now_ms)
+            sides = (
+                calls if rollout.percent else Calls(),
+                WELL if rollout.percent < 100 else Calls(),
+            )
+            counts.append(Interval(now_ms, *sides))
+            old = 2 if rollout.is_decided else old
+            machine.advance(rollout, Seen(now_ms + 10_000, 2, old, None, counts, before=before))
+        assert rollout.state == end, rollout.events
+
+
+def test_each_stored_wait_has_a_kind_of_its_own_and_is_stored_again_as_it_was() -> None:
+    waits = [Wait.parse(*each) for each in WAITS_OF_0_8_0]
+    assert [(each.kind.category, each.detail) for each in waits] == WAITS_OF_0_8_0
+    assert len({each.kind for each in waits}) == len(waits)
+
+
+@pytest.mark.parametrize("kind", WaitKind)
+def test_every_kind_of_wait_survives_the_record(kind: WaitKind) -> None:
+    rollout = opened(LINES[0])
+    rollout.wait = Wait(kind, "GET /cart" if "{detail}" in kind.text.en else "")
+    assert state_of(record_of(rollout)).wait == rollout.wait
+
+
+def test_the_wait_of_a_newer_node_is_kept_and_counts_as_its_category() -> None:
+    wait = Wait.parse("time", "full-moon soon")
+    assert (wait.kind, wait.detail) == (WaitKind.TIME, "full-moon soon")
