@@ -31,6 +31,7 @@ async def ask(
     node: int, method: str, path: str, body: object = None, **headers: str
 ) -> tuple[int, Any]:
     """Send one request on a connection of its own. Raises OSError if the node does not answer."""
+    target = path if path.startswith("/") else f"{API}/{path}"
     content = (
         body if isinstance(body, bytes) else b"" if body is None else json.dumps(body).encode()
     )
@@ -39,7 +40,7 @@ async def ask(
     head = "".join(f"{name}: {value}\r\n" for name, value in fields.items() if value)
     reader, writer = await asyncio.open_connection(f"n{node}", 7421)
     try:
-        writer.write(f"{method} {API}/{path} HTTP/1.1\r\n{head}\r\n".encode() + content)
+        writer.write(f"{method} {target} HTTP/1.1\r\n{head}\r\n".encode() + content)
         answer = await reader.read()
     finally:
         writer.close()
@@ -247,4 +248,4 @@ def with_polled_cluster(
         assert world.run_until(lambda: bool(outcome), 900.0), world.exits
         for error in filter(None, outcome):
             raise error
-        assert not [each for each in world.exits if each.error], world.exits
+        assert not [each for each in world.exits if each.cause], world.exits

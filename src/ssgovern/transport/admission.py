@@ -1,9 +1,9 @@
 """Admits new connections at the rate at which the node can serve them (ADR 79).
 
-All ports for other products' clients share one queue, because they share one core. A waiting
-connection is not read, so it costs no TLS handshake, login or request. The rate follows the delay
-that the admitted clients see. The newest connection is admitted first, because its client has the
-most time left.
+The ports for other products' clients and the polling programs share one queue, because they share
+one core. A waiting connection is not read, so it costs no TLS handshake, login or request. The rate
+follows the delay that the admitted clients see. The newest connection is admitted first, because
+its client has the most time left.
 
 Invariants: the rate never falls to zero, however busy the node is; a connection is turned away,
 not served, once its client may have timed out.
@@ -17,6 +17,7 @@ from collections.abc import Callable
 from typing import NamedTuple, Protocol
 
 from ssgovern import limits
+from ssgovern.model.hosts import counted_as
 from ssgovern.transport.overload import OverloadReport, Shortage
 
 _TICK_S = 0.05
@@ -24,6 +25,7 @@ _FIRST_PER_TICK = 32.0
 _PER_TICK_MIN = 0.5
 _GROWTH = 1.25
 _WINDOW_MIN, _WINDOW_FIRST, _WINDOW_STEP, _WINDOW_SHRINKING = 32.0, 128.0, 2.0, 0.95
+_ADDRESSES_MAX = 32_768
 
 
 class Arrival(Protocol):
@@ -93,13 +95,15 @@ class Admission:
         self._loop = asyncio.get_running_loop()
         self._rate = AdmissionRate()
         self._waiting: deque[_Waiting] = deque()
+        self._has_ended = False
+        """The HTTP port closes last, and must tell its clients that the node is stopping."""
 
     def __repr__(self) -> str:
         return f"<Admission waiting={len(self._waiting)}>"
 
     def admits_now(self) -> bool:
         """Admit a new connection if it need not wait. Otherwise, pass it to `enqueue`."""
-        return not self._waiting and self._rate.take()
+        return self._has_ended or (not self._waiting and self._rate.take())
 
     def enqueue(self, port: str, arrival: Arrival) -> None:
         """Let a connection wait for its turn. If the queue is full, it is turned away."""
@@ -116,6 +120,7 @@ class Admission:
                 await asyncio.sleep(_TICK_S)
                 self._tick(max([self._loop.time() - due_s, *(of() for of in self.queue_delays)]))
         finally:
+            self._has_ended = True
             while self._waiting:
                 self._waiting.pop().arrival.turn_away()
 
@@ -137,8 +142,42 @@ class Admission:
         self.report.on_turned_away(port, Shortage.CPU)
 
 
+class PacedAddresses:
+    """The addresses whose new connections wait, at a port that must answer all others at once."""
+
+    def __init__(self) -> None:
+        self._is_paced: dict[str, bool] = {}
+
+    def __contains__(self, address: str) -> bool:
+        return self._is_paced.get(address, False)
+
+    def add(self, address: str) -> None:
+        """Pace an address, unless it is exempt."""
+        self._set(address, is_paced=self._is_paced.get(address, True))
+
+    def exempt(self, address: str) -> None:
+        """Never pace an address."""
+        self._set(address, is_paced=False)
+
+    def _set(self, address: str, *, is_paced: bool) -> None:
+        self._is_paced.pop(address, None)
+        self._is_paced[address] = is_paced
+        if len(self._is_paced) > _ADDRESSES_MAX:
+            del self._is_paced[next(iter(self._is_paced))]
+
+
 class PortGate(NamedTuple):
     """The admission queue, and the name of the port whose connections wait in it."""
 
     admission: Admission
     port: str
+    only: PacedAddresses | None = None
+    """The addresses that the queue applies to, if it does not apply to all."""
+
+    def admits_now(self, peer: object) -> bool:
+        """Admit a connection from a socket address if it need not wait."""
+        if self.only is not None and not (
+            isinstance(peer, tuple) and counted_as(peer[0]) in self.only
+        ):
+            return True
+        return self.admission.admits_now()

@@ -46,7 +46,12 @@ class _WaitingProtocol(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
-        self._gate.admission.enqueue(self._gate.port, self)
+        if self._gate.only is not None and self._gate.admits_now(
+            transport.get_extra_info("peername")
+        ):
+            self.admit()
+        else:
+            self._gate.admission.enqueue(self._gate.port, self)
 
     def data_received(self, data: bytes) -> None:
         # uvloop starts reading after `connection_made`, even if that paused the transport.
@@ -102,7 +107,8 @@ class _Acceptor:
     def __call__(self) -> asyncio.Protocol:
         for each in self._sockets:
             self._accept_waiting(each)
-        if self._gate is None or self._gate.admission.admits_now():
+        # The peer's address is known only once the connection has a protocol.
+        if self._gate is None or (self._gate.only is None and self._gate.admits_now(None)):
             return self.make()
         return _WaitingProtocol(self, self._gate)
 
@@ -110,7 +116,7 @@ class _Acceptor:
         most, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
         for _ in range(self._backlog):
             try:
-                accepted, _ = listener.accept()
+                accepted, peer = listener.accept()
             except BlockingIOError:
                 return
             except OSError as error:
@@ -122,7 +128,7 @@ class _Acceptor:
                 # The port rejects this connection, and reports the shortage.
                 self.open(accepted)
                 return
-            if self._gate is None or self._gate.admission.admits_now():
+            if self._gate is None or self._gate.admits_now(peer):
                 self.open(accepted)
             else:
                 self._gate.admission.enqueue(self._gate.port, _WaitingSocket(self, accepted))

@@ -29,7 +29,7 @@ from ssgovern.model.hosts import Address
 from ssgovern.sdk.rules.language.items import check_service
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints.watching import seconds_of
-from ssgovern.server.api.http.request import WHO, ApiRequest
+from ssgovern.server.api.http.request import PACE_EXTENSION, WHO, ApiRequest
 from ssgovern.transport.signal import Signal
 
 _TICK_S, _ALIGNED_FROM_S = 0.05, 1.0
@@ -85,10 +85,14 @@ class Poll:
 
     async def admit(self) -> Program:
         """Return the program, as `Programs.admit` does."""
+        is_paced = True
         if self.programs.find(self.session_id) is None:
             check_name("namespace", self._request.path["namespace"])
             check_name("group", self._request.path["group"])
-        return await self.programs.admit(self.session_id, self._request.caller, self._deadline_s)
+            pace = self._request.scope.get("extensions", {}).get(PACE_EXTENSION)
+            is_paced = pace is not None and pace()
+        until_s = None if is_paced else self._deadline_s
+        return await self.programs.admit(self.session_id, self._request.caller, until_s)
 
     def key_of(self, service: str) -> ServiceKey:
         """Return the key of a name in the poll's group."""

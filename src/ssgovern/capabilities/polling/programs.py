@@ -109,13 +109,14 @@ class Programs:
         """Return a program that the node serves."""
         return self._programs.get(session_id)
 
-    async def admit(self, session_id: SessionId, caller: str, deadline_s: float) -> Program:
-        """Return a program, which may have to wait for its turn. Raises OverloadedError.
+    async def admit(self, session_id: SessionId, caller: str, until_s: float | None) -> Program:
+        """Return a program, which may wait for its turn until a time. Raises OverloadedError.
 
-        The caller must give a new program its subscriptions before it awaits anything.
+        Without a time, it has had its turn. The caller must give a new program its subscriptions
+        before it awaits anything.
         """
         if session_id not in self._programs:
-            await self._room.admit(caller, deadline_s)
+            await self._room.admit(caller, until_s)
         await self.copies.make_room()
         if session_id not in self._programs:
             self._room.acquire(caller)

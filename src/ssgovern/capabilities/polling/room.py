@@ -66,19 +66,19 @@ class Room:
     def __len__(self) -> int:
         return len(self._shares)
 
-    async def admit(self, caller: str, deadline_s: float) -> None:
+    async def admit(self, caller: str, until_s: float | None) -> None:
         """Wait until the node has time for a new program. Raises OverloadedError.
 
         A poll waits as long as it asks to. After an early refusal, the retries of thousands of
         programs would cost the node more than serving them does.
         """
         self._check(caller)
-        while not self._admission.admits_now():
+        while until_s is not None and not self._admission.admits_now():
             arrival = _Arrival(self._loop.create_future())
             self._admission.enqueue("the HTTP port", arrival)
             if await arrival.is_admitted:
                 return
-            if (deadline_s - self._loop.time()) * 1000.0 < limits.ADMISSION_WAIT_MS_MAX / 4:
+            if (until_s - self._loop.time()) * 1000.0 < limits.ADMISSION_WAIT_MS_MAX / 4:
                 raise OverloadedError("this node is busy with other new programs: try again")
 
     def acquire(self, caller: str) -> None:

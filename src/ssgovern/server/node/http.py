@@ -42,6 +42,7 @@ from ssgovern.server.node.node import Node
 from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
+from ssgovern.transport.admission import PacedAddresses, PortGate
 from ssgovern.wire.pb import native_pb2
 
 
@@ -94,6 +95,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
         node.descriptors,
         outside,
         front.body_bytes_max,
+        PortGate(node.admission, "the HTTP port", PacedAddresses()),
     )
     tls = node.tls
     parts: list[Part] = [NodeMetrics(node), lambda: _of_http(front, server)]

@@ -45,10 +45,11 @@ from ssgovern.server.api.http.request import (
     EVENTS_MEDIA_TYPE,
     LEFT_EXTENSION,
     OPENED_EXTENSION,
+    PACE_EXTENSION,
     TIME_EXTENSION,
 )
 from ssgovern.server.api.http.sse import not_now
-from ssgovern.transport.admission import PortGate
+from ssgovern.transport.admission import PacedAddresses, PortGate
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.http2 import PREFACE
 from ssgovern.transport.listening import Listening, listen
@@ -119,6 +120,7 @@ class HttpServer:
         self._full_logged_s = -math.inf
         self._wall_ms = wall_ms
         self._gate, self._wrap = gate, wrap
+        self.paced = (gate and gate.only) or PacedAddresses()
         self._config = Config(
             app,
             http=HttpConnection,
@@ -284,7 +286,7 @@ class HttpConnection(HttpToolsProtocol):
         self._host = host
         self.address = "?"
         """The peer's address, normalised for per-address limits."""
-        self._is_proxy = False
+        self._is_proxy = self._is_admitted = False
         self._opened_s = self.loop.time()
         self._deadline_s = 0.0
         self._answering: RequestResponseCycle | None = None
@@ -325,6 +327,7 @@ class HttpConnection(HttpToolsProtocol):
         if self.client is not None:
             self.address = counted_as(self.client[0])
             self._is_proxy = self._host.outside.is_proxy(self.client[0])
+            self._is_admitted = self.address in self._host.paced
         try:
             self._host.opened(self)
         except OverloadedError as error:
@@ -455,7 +458,9 @@ class HttpConnection(HttpToolsProtocol):
         hosts = [name for name, _ in self.headers].count(b"host")
         if hosts > 1 or (hosts == 0 and version == "1.1"):
             self._end_with(RemoteProtocolError(f"one Host header is needed, not {hosts}"), 400)
-        if not self.url.startswith(_HEALTH):
+        if self.url.startswith(_HEALTH):
+            self._host.paced.exempt(self.address)
+        else:
             try:
                 self._host.make_busy(self, self._client_address())
             except OverloadedError as error:
@@ -474,6 +479,7 @@ class HttpConnection(HttpToolsProtocol):
             OPENED_EXTENSION: self._opened_s,
             CLOSE_EXTENSION: self._close_unanswered,
             LEFT_EXTENSION: self._call_on_left,
+            PACE_EXTENSION: self._pace,
         }
         self.scope["extensions"] = extensions  # type: ignore[typeddict-item]
         super().on_headers_complete()
@@ -554,6 +560,12 @@ class HttpConnection(HttpToolsProtocol):
             # Uvicorn stops reading at a pipelined request, and would not see the disconnect.
             self.flow.resume_reading()
         return has_left
+
+    def _pace(self) -> bool:
+        if not self._is_proxy:
+            self._host.paced.add(self.address)
+        is_admitted, self._is_admitted = self._is_admitted, False
+        return is_admitted
 
     def _count_head(self, size_bytes: int) -> None:
         self._head_bytes += size_bytes
