@@ -37,7 +37,8 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                 continue
             waited_ms = visit.now_ms - each.since_ms
             is_stuck = bool(each.report.problem) or machine.is_stalled(each, visit.now_ms)
-            if is_stuck or waited_ms > _WAIT_MS_MAX:
+            is_planned = each.wait.kind.category == "time" and not each.is_on_hold
+            if is_stuck or (waited_ms > _WAIT_MS_MAX and not is_planned):
                 level: Level = "warning" if is_stuck else "advice"
                 yield Finding(
                     "rollout-stuck",

@@ -51,10 +51,12 @@ def test_site_links(age_ms: int, problems: str, expected: list[str]) -> None:
         ({"problem": "cannot publish"}, ["warning"]),
         ({"since_ms": NOW_MS - DAY_MS, "waits_for": "calls"}, ["warning"]),
         ({"since_ms": NOW_MS - DAY_MS, "is_on_hold": True}, ["advice"]),
+        ({"since_ms": NOW_MS - DAY_MS, "waits_for": "time"}, []),
+        ({"since_ms": NOW_MS - DAY_MS, "waits_for": "time", "is_on_hold": True}, ["advice"]),
     ],
 )
 def test_rollouts(fields: dict[str, Any], levels: list[str]) -> None:
-    """A long wait for a person is only advice."""
+    """A long wait for a person is only advice, and one that the plan asks for is nothing."""
     rollout = {"namespace": "prod", "group": "default", "service": "pay", "number": 1} | {
         "plan": {"to": "2"},
         "state": "judging",
