@@ -26,7 +26,7 @@ AREAS = {
     "zookeeper": "zookeeper|stock_",
     "dns": "dns",
     "sentinel": "sentinel|rules/java|rules_in_java",
-    "spring": "spring|poll|call_vectors|stock_",
+    "spring": "spring|starter_model|poll|call_vectors|stock_",
     "rules": "rule|calls|governor|asgi|hooks|shared_limits|keep_alive|company_faults",
     "gateway": "gateway|proxy_(command|reporting|steering|xds)|proxied|test_compiled|envoy",
     "rollouts": "rollout",

@@ -17,6 +17,13 @@ def _each(old: str, new: str, names: str) -> dict[str, str]:
     return {old + name: new + name for name in names.split()}
 
 
+_OF_POLLING = {
+    "rendering": "services.rendering",
+    "stand_in": "services.follower",
+    "items.handler": "handler",
+    "items.operation": "operations",
+    "items.stand_in": "items.follower",
+}
 _OF_MIGRATE = {
     "running": "group_bridge",
     "items": "item_steps",
@@ -72,6 +79,7 @@ MOVED = {
         "nacos eureka consul zookeeper dns seata sentinel spring_config",
     ),
     "protocols.polling": "capabilities.polling",
+    **{f"capabilities.polling.{o}": f"capabilities.polling.{n}" for o, n in _OF_POLLING.items()},
     **_each("capabilities.", "bridges.", "migrate kubernetes sites"),
     **{f"bridges.migrate.{old}": f"bridges.migrate.{new}" for old, new in _OF_MIGRATE.items()},
     "shop": "cli.demo.shop_services",

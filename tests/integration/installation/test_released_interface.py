@@ -1,7 +1,8 @@
 """Programs, scripts, rule files and dashboards that were written for a release keep working.
 
-The folders of 0.5.0 (c3fb523f), 0.6.0 (09809db6) and 0.7.0 (22724d8e) hold the release's source,
-and the rule documents of its manual and examples, each with the canonical form that it computed.
+The folders of 0.5.0 (c3fb523f), 0.6.0 (09809db6), 0.7.0 (22724d8e) and 0.8.0 (f37f5beb) hold the
+release's source, and the rule documents of its manual and examples, each with the canonical form
+that it computed.
 """
 
 from __future__ import annotations
@@ -22,7 +23,7 @@ from support.waiting import wait_until
 from ssgovern.capabilities.rules.checking.documents import check_text
 
 ROOT = Path(__file__).resolve().parents[3]
-VERSIONS = {"7-0.5.0": "0.5.0", "7-0.6.0": "0.6.0", "8": "0.7.0"}
+VERSIONS = {"7-0.5.0": "0.5.0", "7-0.6.0": "0.6.0", "8": "0.7.0", "9-0.8.0": "0.8.0"}
 
 
 @pytest.fixture(scope="module", params=list(VERSIONS))
