@@ -12,6 +12,7 @@ not served, once its client may have timed out.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import Callable
 from typing import NamedTuple, Protocol
@@ -23,6 +24,7 @@ from ssgovern.transport.overload import OverloadReport, Shortage
 _TICK_S = 0.05
 _FIRST_PER_TICK = 32.0
 _PER_TICK_MIN = 0.5
+_REFUSED_PER_TICK_MAX = 5.0
 _GROWTH = 1.25
 _WINDOW_MIN, _WINDOW_FIRST, _WINDOW_STEP, _WINDOW_SHRINKING = 32.0, 128.0, 2.0, 0.95
 _ADDRESSES_MAX = 32_768
@@ -53,7 +55,7 @@ class AdmissionRate:
         self._left -= 1.0
         return True
 
-    def on_tick(self, *, is_behind: bool, expected: int = 0) -> None:
+    def on_tick(self, *, is_behind: bool, expected: int = 0, most: float = math.inf) -> None:
         """Begin a tick. The rate grows only while it is used, so that a burst begins slowly.
 
         `expected` clients are admitted and have sent no request yet. They will cause a delay only
@@ -74,6 +76,7 @@ class AdmissionRate:
             self._per_tick = max(self._per_tick / _GROWTH, _FIRST_PER_TICK)
         if expected:
             self._per_tick = min(self._per_tick, max(self._window - expected, _PER_TICK_MIN))
+        self._per_tick = min(self._per_tick, most)
         self._left = self._left % 1.0 + self._per_tick
 
 
@@ -95,15 +98,18 @@ class Admission:
         self._loop = asyncio.get_running_loop()
         self._rate = AdmissionRate()
         self._waiting: deque[_Waiting] = deque()
-        self._has_ended = False
-        """The HTTP port closes last, and must tell its clients that the node is stopping."""
+        self._running = asyncio.Lock()
+        self.is_serving = True
+        """A node that starts or stops refuses every client, and needs its time for other work."""
+        self.behind_s = -math.inf
+        """When clients last had to wait because the node was behind."""
 
     def __repr__(self) -> str:
         return f"<Admission waiting={len(self._waiting)}>"
 
     def admits_now(self) -> bool:
         """Admit a new connection if it need not wait. Otherwise, pass it to `enqueue`."""
-        return self._has_ended or (not self._waiting and self._rate.take())
+        return not self._waiting and self._rate.take()
 
     def enqueue(self, port: str, arrival: Arrival) -> None:
         """Let a connection wait for its turn. If the queue is full, it is turned away."""
@@ -113,24 +119,33 @@ class Admission:
             self._turn_away(port, arrival)
 
     async def run(self) -> None:
-        """Admit waiting connections until cancelled; then close the rest."""
-        try:
-            while True:
-                due_s = self._loop.time() + _TICK_S
-                await asyncio.sleep(_TICK_S)
-                self._tick(max([self._loop.time() - due_s, *(of() for of in self.queue_delays)]))
-        finally:
-            self._has_ended = True
-            while self._waiting:
-                self._waiting.pop().arrival.turn_away()
+        """Admit waiting connections until cancelled; then close the rest.
+
+        Ports open and close at different times, so each may call this. One call works at a time.
+        """
+        async with self._running:
+            try:
+                while True:
+                    due_s = self._loop.time() + _TICK_S
+                    await asyncio.sleep(_TICK_S)
+                    late_s = self._loop.time() - due_s
+                    self._tick(max([late_s, *(of() for of in self.queue_delays)]))
+            finally:
+                while self._waiting:
+                    self._waiting.pop().arrival.turn_away()
 
     def _tick(self, delay_s: float) -> None:
         waiting, now_s = self._waiting, self._loop.time()
+        is_behind = delay_s * 1000.0 > limits.ADMISSION_DELAY_MS_MAX
+        if is_behind and waiting and self.is_serving:
+            self.behind_s = now_s
         self._rate.on_tick(
-            is_behind=delay_s * 1000.0 > limits.ADMISSION_DELAY_MS_MAX,
+            is_behind=is_behind,
             expected=sum(count() for count in self.expected),
+            most=math.inf if self.is_serving else _REFUSED_PER_TICK_MAX,
         )
-        self.report.on_delay(max(delay_s, now_s - waiting[0].since_s) if waiting else delay_s)
+        if self.is_serving:
+            self.report.on_delay(max(delay_s, now_s - waiting[0].since_s) if waiting else delay_s)
         while waiting and (now_s - waiting[0].since_s) * 1000.0 > limits.ADMISSION_WAIT_MS_MAX:
             arrival, port, _ = waiting.popleft()
             self._turn_away(port, arrival)
@@ -139,7 +154,8 @@ class Admission:
 
     def _turn_away(self, port: str, arrival: Arrival) -> None:
         arrival.turn_away()
-        self.report.on_turned_away(port, Shortage.CPU)
+        if self.is_serving:
+            self.report.on_turned_away(port, Shortage.CPU)
 
 
 class PacedAddresses:

@@ -29,7 +29,7 @@ from ssgovern.model.hosts import Address
 from ssgovern.sdk.rules.language.items import check_service
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints.watching import seconds_of
-from ssgovern.server.api.http.request import PACE_EXTENSION, WHO, ApiRequest
+from ssgovern.server.api.http.request import ADMITTED_EXTENSION, WHO, ApiRequest
 from ssgovern.transport.signal import Signal
 
 _TICK_S, _ALIGNED_FROM_S = 0.05, 1.0
@@ -85,13 +85,11 @@ class Poll:
 
     async def admit(self) -> Program:
         """Return the program, as `Programs.admit` does."""
-        is_paced = True
         if self.programs.find(self.session_id) is None:
             check_name("namespace", self._request.path["namespace"])
             check_name("group", self._request.path["group"])
-            pace = self._request.scope.get("extensions", {}).get(PACE_EXTENSION)
-            is_paced = pace is not None and pace()
-        until_s = None if is_paced else self._deadline_s
+        is_admitted = self._request.scope.get("extensions", {}).get(ADMITTED_EXTENSION)
+        until_s = None if is_admitted else self._deadline_s
         return await self.programs.admit(self.session_id, self._request.caller, until_s)
 
     def key_of(self, service: str) -> ServiceKey:
@@ -159,7 +157,8 @@ class Poll:
             services.rights_seen = self.programs.rights_revision
         if not services.is_due:
             return []
-        changed = services.changes(self._deadline_s, as_deltas=as_deltas)
+        merge_s = self.programs.merge_s
+        changed = services.changes(merge_s, self._deadline_s - _TICK_S, as_deltas=as_deltas)
         self._held_until_s = services.held_until_s
         self._note_progress(services, is_behind=services.is_due)
         return changed

@@ -32,6 +32,7 @@ from ssgovern.server.service.receiver import SubscriberIdentity
 ABSENT_S = limits.HTTP_FOLLOWED_MS / 1000.0
 """A program that has no poll open for this long counts as gone."""
 _MOVED_S = CONFIRM_S + 0.2
+_MERGE_S, _OVERLOADED_MERGE_S = 0.8, 5.0
 _SWEEP_S = 1.0
 _SWEEPS_FOR_COPIES = 5
 
@@ -95,6 +96,7 @@ class Programs:
         self.rights_revision = 0
         """Grows with every change of anybody's rights."""
         self._room = room
+        self._admission = context.admission
         self._hold = context.loads.hold
         self._wakeups = Wakeups()
         self._programs: dict[SessionId, Program] = {}
@@ -102,8 +104,15 @@ class Programs:
         context.access.listeners.append(self._on_rights)
         start(self._sweep())
         start(self.moves.rebalance())
-        if not context.config.protocols:
-            start(context.admission.run())
+
+    @property
+    def merge_s(self) -> float:
+        """How long after an answer further instances of a known service wait for more.
+
+        Each answer costs a new request, which is most of what a starting fleet costs its node.
+        """
+        calm_s = self._wakeups.loop.time() - self._admission.behind_s
+        return _MERGE_S if calm_s > 2 * _OVERLOADED_MERGE_S else _OVERLOADED_MERGE_S
 
     def find(self, session_id: SessionId) -> Program | None:
         """Return a program that the node serves."""

@@ -229,6 +229,7 @@ class Node:
         self.resident_bytes = resident_bytes or (lambda: 0)
         self.overload = OverloadReport()
         self.admission = Admission(self.overload)
+        self.admission.is_serving = False
         self.descriptors = Descriptors(descriptors_max, self.overload)
         self.tls: NodeTls | None = None
         self.listening = False
@@ -605,6 +606,7 @@ class Node:
             self.membership.start(address)
             if await self._wait_until_joined():
                 async with self._protocols() as protocols:
+                    self.admission.is_serving = True
                     await lifecycle.serve(address, protocols)
                     self._are_ports_open = True
                     self._report_ready(*address, entries_found)
@@ -612,6 +614,7 @@ class Node:
                     if self._failure is None:
                         for hand_over in self.port_loads.before_stop:
                             await hand_over()
+                    self.admission.is_serving = False
                     await lifecycle.end()
             else:
                 await lifecycle.end()

@@ -10,6 +10,10 @@ from support.pollers import PolledCluster, Poller, ask, until, with_polled_clust
 from ssgovern.sim.world.runtime import SimRuntime
 
 
+async def _now_s() -> float:
+    return asyncio.get_running_loop().time()
+
+
 async def _ask_often(path: str, statuses: list[int], _runtime: SimRuntime) -> None:
     for _ in range(10):
         async with asyncio.timeout(0.5):
@@ -54,5 +58,45 @@ def test_an_address_that_checks_health_is_never_held() -> None:
         await _ask_often("/healthz/live", statuses, cluster.runtime)
         assert statuses == [200] * 10
         assert 0 < cluster.programs_at(1) < 50
+
+    with_polled_cluster(body)
+
+
+def test_further_instances_wait_longer_in_an_overload() -> None:
+    """A removal is still sent at once, and the short pause returns after the overload."""
+
+    async def body(cluster: PolledCluster) -> None:
+        admin, admission = cluster.admin, cluster.nodes[1].admission
+        first = await admin.register("orders", host="h", port=1)
+        program = await Poller("web", 1, "orders").catch_up()
+        cluster.start(program)
+        await asyncio.sleep(0.1)
+        admission.behind_s = await cluster.in_node(1, _now_s())
+        await admin.register("orders", host="h", port=2)
+        await asyncio.sleep(3)
+        assert program.ids("orders") == ["h:1"]
+        await until(lambda: len(program.ids("orders")) == 2, 2)
+        await first.deregister()
+        await until(lambda: program.ids("orders") == ["h:2"], 0.1)
+        await asyncio.sleep(10)
+        for port in 3, 4:
+            await admin.register("orders", host="h", port=port)
+        await until(lambda: len(program.ids("orders")) == 3, 0.9)
+
+    with_polled_cluster(body)
+
+
+def test_a_node_that_does_not_serve_reads_few_retries() -> None:
+    """Regression: refusing 4,400 programs left a stopping node no time for its last snapshots."""
+
+    async def body(cluster: PolledCluster) -> None:
+        await Poller("first", 1, "orders").catch_up()
+        node = cluster.nodes[1]
+        node.admission.is_serving = False
+        await asyncio.sleep(0.1)
+        cluster.start(*(Poller(f"web-{n}", 1, "orders") for n in range(400)))
+        await asyncio.sleep(2.5)
+        assert 50 < cluster.programs_at(1) <= 250
+        assert not node.overload.recent()
 
     with_polled_cluster(body)

@@ -27,11 +27,6 @@ from ssgovern.server.service.relayed import UNCONFIRMED, Confirmation
 
 _logger = logging.getLogger("ssgovern.polling")
 
-_MERGE_S = 0.8
-"""After an answer, further instances of a known service wait this long for more. Each answer costs
-a new request, so a fleet that starts would otherwise keep its nodes busy.
-"""
-
 ProblemOf = Callable[[ServiceKey, bool], str]
 """Returns why the program cannot follow a service, as its own or as a callee; empty if it can."""
 
@@ -185,10 +180,10 @@ class ServicesFollower(PollingSubscriber):
             elif sent is not None:
                 use.is_urgent = True
 
-    def changes(self, deadline_s: float, *, as_deltas: bool) -> list[bytes]:
+    def changes(self, merge_s: float, latest_s: float, *, as_deltas: bool) -> list[bytes]:
         """Return the services that the program lacks, and confirm the others.
 
-        Mere additions may be held back until `held_until_s`, which is then before `deadline_s`.
+        Mere additions are held back for `merge_s` after the last answer, but not past `latest_s`.
         """
         found: list[bytes] = []
         lacking: list[tuple[_Use, ServiceRendering, ServiceRevision]] = []
@@ -206,8 +201,8 @@ class ServicesFollower(PollingSubscriber):
             return []
         self.is_due, now_s = True, self._wakeups.loop.time()
         is_urgent = found or any(use.is_urgent for use, _, _ in lacking)
-        if not is_urgent and now_s + 0.001 < self._sent_s + _MERGE_S < deadline_s:
-            self.held_until_s = self._sent_s + _MERGE_S
+        if not is_urgent and now_s + 0.001 < (until_s := min(self._sent_s + merge_s, latest_s)):
+            self.held_until_s = until_s
             return []
         self._sent_s = now_s
         for use, rendering, revision in lacking:

@@ -47,10 +47,10 @@ LEFT_EXTENSION = "ssgovern.left"
 """The scope's extension that sets a function to call when the client disconnects, or None. It
 returns whether the client has already done so.
 """
-PACE_EXTENSION = "ssgovern.pace"
-"""The scope's extension that makes later connections from the client's address wait for admission.
-It returns whether the request's own connection has just been admitted.
-"""
+PACED_EXTENSION = "ssgovern.paced"
+"""The scope's extension that says whether the client's new connections wait for admission."""
+ADMITTED_EXTENSION = "ssgovern.admitted"
+"""The scope's extension that says whether this is the first request after such an admission."""
 TIME_EXTENSION = "ssgovern.time"
 """The key in `scope["extensions"]` for the function that resets a request's timeout."""
 WHO = "ssgovern.who"

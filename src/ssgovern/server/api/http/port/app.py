@@ -162,7 +162,10 @@ class HttpApp:
             )
         except SsGovernError as error:
             failure = error
-            await _refuse(error, sending)
+            # Retries on an open connection would bypass the admission queue.
+            is_paced = scope.get("extensions", {}).get(reading.PACED_EXTENSION)
+            closes = is_paced and STATUSES[error.code] == 503
+            await _refuse(error, sending, headers={"connection": "close"} if closes else None)
         except ListenerLeft:
             log.debug("%s %.200s: the client disconnected", scope["method"], raw_path)
         except Exception:

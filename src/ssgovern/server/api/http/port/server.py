@@ -37,15 +37,17 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model.hosts import counted_as
+from ssgovern.runtime.tasks import cancelled
 from ssgovern.server.api.http.port.connection_limits import ConnectionTable
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
 from ssgovern.server.api.http.request import (
+    ADMITTED_EXTENSION,
     CLOSE_EXTENSION,
     EVENTS_MEDIA_TYPE,
     LEFT_EXTENSION,
     OPENED_EXTENSION,
-    PACE_EXTENSION,
+    PACED_EXTENSION,
     TIME_EXTENSION,
 )
 from ssgovern.server.api.http.sse import not_now
@@ -64,6 +66,8 @@ _SWEEP_S, _SWEEP_S_MAX = 0.25, 2.0
 _SWEPT_PER_S = 4_000
 """Thousands of waiting requests are checked less often, or that would cost a tenth of a core."""
 _HEALTH = b"/healthz/"
+_POLL = b"/following/"
+"""A poll is recognised by its path, because a starting or stopping node must pace polls too."""
 _OK = 200
 """The status that is sent when a request for an event stream has to be rejected. An error status
 would make browsers give up, whereas after 200 they retry (see `sse.not_now`).
@@ -136,6 +140,7 @@ class HttpServer:
         self._state = ServerState()
         self._server: Listening | None = None
         self._sweeping: asyncio.TimerHandle | None = None
+        self._admitting: asyncio.Task[None] | None = None
         self._stopping = False
         self.refusals = RefusalLog("an HTTP port")
         self.refused = 0
@@ -182,6 +187,8 @@ class HttpServer:
             return
         self._stopping = True
         self._server.close()
+        if self._admitting is not None:
+            await cancelled(self._admitting)
         for connection in self.room.all():
             connection.shutdown()
         with suppress(TimeoutError):
@@ -226,6 +233,15 @@ class HttpServer:
         if self.room.is_crowded and not self._make_room(connection):
             self._report_full(connection.address)
             raise OverloadedError(_NO_ROOM)
+
+    def on_poll(self, address: str | None) -> None:
+        """Begin to pace polling programs, and the new connections from an address (ADR 99)."""
+        if self._gate is None or self._gate.only is None or self._stopping:
+            return
+        if self._admitting is None:
+            self._admitting = asyncio.create_task(self._gate.admission.run(), name="admission")
+        if address is not None:
+            self.paced.add(address)
 
     def make_busy(self, connection: HttpConnection, address: str) -> None:
         """Admit a request, counting its connection against a client address.
@@ -286,7 +302,7 @@ class HttpConnection(HttpToolsProtocol):
         self._host = host
         self.address = "?"
         """The peer's address, normalised for per-address limits."""
-        self._is_proxy = self._is_admitted = False
+        self._is_proxy = self._is_admitted = self._has_polled = False
         self._opened_s = self.loop.time()
         self._deadline_s = 0.0
         self._answering: RequestResponseCycle | None = None
@@ -461,6 +477,9 @@ class HttpConnection(HttpToolsProtocol):
         if self.url.startswith(_HEALTH):
             self._host.paced.exempt(self.address)
         else:
+            if not self._has_polled and _POLL in self.url:
+                self._has_polled = True
+                self._host.on_poll(None if self._is_proxy else self.address)
             try:
                 self._host.make_busy(self, self._client_address())
             except OverloadedError as error:
@@ -479,8 +498,10 @@ class HttpConnection(HttpToolsProtocol):
             OPENED_EXTENSION: self._opened_s,
             CLOSE_EXTENSION: self._close_unanswered,
             LEFT_EXTENSION: self._call_on_left,
-            PACE_EXTENSION: self._pace,
+            PACED_EXTENSION: self.address in self._host.paced,
+            ADMITTED_EXTENSION: self._is_admitted,
         }
+        self._is_admitted = False
         self.scope["extensions"] = extensions  # type: ignore[typeddict-item]
         super().on_headers_complete()
         if version == "1.0":
@@ -560,12 +581,6 @@ class HttpConnection(HttpToolsProtocol):
             # Uvicorn stops reading at a pipelined request, and would not see the disconnect.
             self.flow.resume_reading()
         return has_left
-
-    def _pace(self) -> bool:
-        if not self._is_proxy:
-            self._host.paced.add(self.address)
-        is_admitted, self._is_admitted = self._is_admitted, False
-        return is_admitted
 
     def _count_head(self, size_bytes: int) -> None:
         self._head_bytes += size_bytes
