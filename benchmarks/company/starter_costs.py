@@ -112,7 +112,7 @@ async def _company(
     ):
         fleet = Fleet(installation)
         # A handshake for each report would make the load's one core the bottleneck.
-        fleet.sends_reports = setting.sends_reports and installation.ca is None
+        fleet.sends_reports = setting.sends_reports and port != "nacos" and installation.ca is None
         # Only the starters' losses have a target.
         watch_s = 0.0 if port == "nacos" else setting.watch_s
         run = CompanyRun(
