@@ -60,6 +60,7 @@ class _RunningCompany:
     fleet: Fleet
     port: str
     count: int
+    sends_reports: bool
 
     async def _share(self, seconds: float) -> float:
         await asyncio.sleep(_SETTLING_S)
@@ -79,7 +80,10 @@ class _RunningCompany:
         start_s = nodes.cpu_s() - cpu_s - empty_share * (time.monotonic() - begun_s)
         self.fleet.failures.clear()
         self.fleet.reports_stored = 0
+        # In any other phase, the load and the collector would not fit their one core.
+        self.fleet.sends_reports = self.sends_reports
         rest_share = await self._share(_REST_S) - empty_share
+        self.fleet.sends_reports = False
         figures = [
             Figure(start_s / self.count, "s"),
             Figure(rest_share / self.count, "s"),
@@ -111,8 +115,6 @@ async def _company(
         asyncio.TaskGroup() as tasks,
     ):
         fleet = Fleet(installation)
-        # A handshake for each report would make the load's one core the bottleneck.
-        fleet.sends_reports = setting.sends_reports and port != "nacos" and installation.ca is None
         # Only the starters' losses have a target.
         watch_s = 0.0 if port == "nacos" else setting.watch_s
         run = CompanyRun(
@@ -120,7 +122,7 @@ async def _company(
         )
         await run.set_up()
         await run.get_credentials(port)
-        yield _RunningCompany(run, fleet, port, count)
+        yield _RunningCompany(run, fleet, port, count, setting.sends_reports)
         for task in started:
             task.cancel()
     gc.collect()
@@ -186,7 +188,7 @@ async def _cluster(setting: _Setting) -> list[Result]:
 
 async def _join(setting: _Setting) -> list[Result]:
     """One instance joins a service of 2,000 that 400 starters call, or a service of five."""
-    async with _company(replace(setting, sends_reports=False), "starter", _SIZE_MIN) as company:
+    async with _company(setting, "starter", _SIZE_MIN) as company:
         await company.arrive(_PER_S)
         await company.run.join()
     large, small = (

@@ -76,10 +76,11 @@ class Reporter:
                 asks_at_s = time.time() + left_s
             now_s = time.time()
             ends_at_s = now_s - now_s % _INTERVAL_S + _INTERVAL_S
-            if not (self._fleet.sends_reports and self._collector_port) or asks_at_s < ends_at_s:
+            if asks_at_s < ends_at_s:
                 await asyncio.sleep(asks_at_s - now_s + 0.001)
-            else:
-                await asyncio.sleep(ends_at_s - now_s + random.uniform(0.0, _SPREAD_S))
+                continue
+            await asyncio.sleep(ends_at_s - now_s + random.uniform(0.0, _SPREAD_S))
+            if self._fleet.sends_reports and self._collector_port:
                 await self._report(round((ends_at_s - _INTERVAL_S / 2) * 1000))
 
     async def _ask(self) -> None:
