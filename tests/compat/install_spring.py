@@ -63,7 +63,7 @@ def main() -> None:
     _maven(ROOT / "java", *STARTER_ON_BOOT_2, "-Dtest=InputTest", "surefire:test")
     _maven(_copy(ROOT / "examples/spring", "example"), "package")
     build_last_release()
-    install_release("0.8.0")
+    _maven(install_release("0.8.0") / "examples/spring", "package")
     starter = re.findall("<version>(.+)</version>", (ROOT / "java/pom.xml").read_text())[0]
     for name, properties in RELEASES.items():
         versions = [f"-D{each}" for each in (*properties.split(), f"starter={starter}")]
