@@ -216,11 +216,8 @@ class CompanyRun:
         await self._start_some(self._programs, per_s)
 
     async def _start_some(self, some: list[CompanyProgram], per_s: float | None) -> None:
-        fleet, client, programs = (
-            self._fleet,
-            self._client,
-            random.Random(1).sample(some, len(some)),
-        )
+        fleet, client = self._fleet, self._client
+        programs = random.Random(1).sample(some, len(some))
         assert client is not None, "the company arrives before any event"
         pace = f"{per_s:,.0f} a second" if per_s else f"{_STARTING_MAX} at once"
         async with self._measured(f"{len(programs):,} clients arrive, {pace}"):

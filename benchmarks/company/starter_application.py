@@ -5,6 +5,7 @@ application adds each callee at its first call.
 """
 
 import asyncio
+import random
 import secrets
 import time
 import uuid
@@ -142,10 +143,10 @@ class Application:
         self.confirm("items")
 
     async def import_items(self, nodes: NodeRequests, id_: str) -> None:
-        """Read the items, as the application does before it has beans."""
+        """Read the items, as the application does before it has beans. It never gives up."""
         body = {**self.items_state(applying=True), "id": id_}
         while (answer := await nodes.send("POST", POLL_ITEMS, body, wait_s=WAIT_S)) is None:
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(random.uniform(0.25, 2.0 if nodes.was_refused else 0.75))
         self.apply_items(answer["items"])
 
     def add_own_address(self) -> None:
