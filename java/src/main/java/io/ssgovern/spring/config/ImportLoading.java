@@ -4,7 +4,9 @@ import io.ssgovern.spring.nodes.LongPoll;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.settings.Leftovers;
 import io.ssgovern.spring.settings.Settings;
+import java.io.EOFException;
 import java.io.IOException;
+import java.net.SocketException;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.Map;
@@ -15,6 +17,7 @@ import org.springframework.boot.context.event.ApplicationEnvironmentPreparedEven
 import org.springframework.boot.context.logging.LoggingApplicationListener;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.ApplicationListener;
+import org.springframework.core.NestedExceptionUtils;
 import org.springframework.core.Ordered;
 import org.springframework.core.env.ConfigurableEnvironment;
 import org.springframework.core.env.MapPropertySource;
@@ -99,6 +102,7 @@ public final class ImportLoading
   private Map<ItemImport, Item> first(Imports imports) throws IOException {
     Map<ItemImport, Item> unknown = imports.used;
     long startNs = System.nanoTime();
+    boolean wasRefused = false;
     while (true) {
       try {
         return imports.poll.send(unknown, LongPoll.WAIT);
@@ -107,16 +111,17 @@ public final class ImportLoading
         boolean isOld = e.status == 404 || e.status == 405;
         throw isOld ? new IOException("upgrade the nodes to the starter's version", e) : e;
       } catch (IOException e) {
-        boolean isRefused = e instanceof Nodes.OverloadedException;
-        String outage =
-            (isRefused ? "the nodes are full (" : "no node answers (") + e.getMessage() + ")";
+        String refusal = refusalIn(e);
+        boolean isRefused = refusal != null;
+        wasRefused |= isRefused;
+        String outage = (isRefused ? refusal : "no node answers") + " (" + e.getMessage() + ")";
         try {
           Map<ItemImport, Item> items = withoutNodes(unknown, imports.poll.cached(unknown));
           imports.startWarning =
               outage + ", so the application starts with only what it has cached";
           return items;
         } catch (UnusableException lacking) {
-          if (System.nanoTime() - startNs >= (isRefused ? REFUSED_FACTOR * retryNs : retryNs)) {
+          if (System.nanoTime() - startNs >= (wasRefused ? REFUSED_FACTOR * retryNs : retryNs)) {
             throw new UnusableException(outage + ", and " + lacking.getMessage());
           }
           long pauseMs = ThreadLocalRandom.current().nextLong(250, isRefused ? 2_000 : 750);
@@ -124,6 +129,18 @@ public final class ImportLoading
         }
       }
     }
+  }
+
+  /** Returns how a running node has turned the application away, or null if none has. */
+  private static String refusalIn(IOException failure) {
+    if (failure instanceof Nodes.OverloadedException) {
+      return "the nodes are full";
+    }
+    Throwable cause = NestedExceptionUtils.getMostSpecificCause(failure);
+    // The subclasses of SocketException mean that there was no connection.
+    return cause.getClass() == SocketException.class || cause instanceof EOFException
+        ? "no node answers, and one closes the connection, as an overloaded node does"
+        : null;
   }
 
   /** Returns the items for a start during an outage. Throws UnusableException. */

@@ -11,6 +11,9 @@ import io.ssgovern.spring.FakeNode;
 import io.ssgovern.spring.SsGovernAutoConfiguration;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
+import java.io.IOException;
+import java.net.InetAddress;
+import java.net.ServerSocket;
 import java.nio.file.Path;
 import java.util.List;
 import java.util.Map;
@@ -233,5 +236,27 @@ class ItemsInPollTest {
     node.failures.put("POST items", 503);
     Exception error = assertThrows(IllegalStateException.class, this::createBeans);
     assertTrue(error.getMessage().contains("the nodes are full"), error.getMessage());
+  }
+
+  @Test
+  void connectionThatIsClosedUnreadCountsAsRefusal() throws Exception {
+    try (ServerSocket busy = new ServerSocket(0, 50, InetAddress.getLoopbackAddress())) {
+      new Thread(() -> closeAll(busy)).start();
+      settings.put("ssgovern.server", "127.0.0.1:" + busy.getLocalPort());
+      Exception error = assertThrows(IllegalStateException.class, this::createBeans);
+      assertTrue(error.getMessage().contains("as an overloaded node does"), error.getMessage());
+    }
+    Exception error = assertThrows(IllegalStateException.class, this::createBeans);
+    assertFalse(error.getMessage().contains("overloaded"), error.getMessage());
+  }
+
+  private static void closeAll(ServerSocket listener) {
+    try {
+      while (true) {
+        listener.accept().close();
+      }
+    } catch (IOException e) {
+      assertTrue(listener.isClosed(), e.toString());
+    }
   }
 }
