@@ -97,6 +97,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
         front.body_bytes_max,
         PortGate(node.admission, "the HTTP port", PacedAddresses()),
     )
+    front.context.watches.fit_into(server.bounds.connections_max)
     tls = node.tls
     parts: list[Part] = [NodeMetrics(node), lambda: _of_http(front, server)]
     parts.append(ClusterMetrics(node))

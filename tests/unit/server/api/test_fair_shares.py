@@ -15,6 +15,7 @@ from support.web import in_loop
 
 from ssgovern import limits
 from ssgovern.errors import ErrorCode
+from ssgovern.server.api.http.watches import WaitingRequests
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import applied_pb2
@@ -41,6 +42,14 @@ def test_a_token_leaves_room_for_streams_of_others() -> None:
             assert port.status == 200
 
     in_loop(run)
+
+
+@pytest.mark.parametrize(("connections", "room"), [(100_000, 5_760), (2_000, 1_600), (500, 576)])
+def test_watches_leave_connections_for_other_requests(connections: int, room: int) -> None:
+    """A node with few open files must still accept registrations and renewals."""
+    watches = WaitingRequests()
+    watches.fit_into(connections)
+    assert watches._shares.room == room
 
 
 def test_watches_of_a_prefix_have_a_bound_of_their_own() -> None:

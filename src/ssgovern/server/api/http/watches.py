@@ -26,6 +26,11 @@ class WaitingRequests:
     def __len__(self) -> int:
         return len(self._waiting)
 
+    def fit_into(self, connections_max: int) -> None:
+        """Leave a fifth of a port's connections to other requests, unless it has very few."""
+        most = max(connections_max * 4 // 5, limits.HTTP_PREFIX_WATCHES_MAX)
+        self._shares.room = min(self._shares.room, most)
+
     @contextmanager
     def one_more(self, wakeup: asyncio.Event, caller: str) -> Iterator[None]:
         """Count a request as waiting for the duration of the block.
