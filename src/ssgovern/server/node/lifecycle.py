@@ -68,7 +68,7 @@ class RunContext(Generic[Service, Settings]):
     applied: AppliedPositions
     """The positions that the node's subscribers have applied, and the waits for them."""
     admission: Admission
-    """The queue of new clients. The node runs it only if another product's port is open."""
+    """The queue of new clients. It runs while another product's port is open, or programs poll."""
     loads: PortLoads
     descriptors: Descriptors
     _lifecycle: Lifecycle
