@@ -137,8 +137,13 @@ public final class ImportLoading
       return "the nodes are full";
     }
     Throwable cause = NestedExceptionUtils.getMostSpecificCause(failure);
-    // The subclasses of SocketException mean that there was no connection.
-    return cause.getClass() == SocketException.class || cause instanceof EOFException
+    // The subclasses of SocketException mean that there was no connection. If the close comes
+    // while the JDK writes the request, it drops the cause and gives only this message.
+    boolean isClosed =
+        cause.getClass() == SocketException.class
+            || cause instanceof EOFException
+            || "Error writing to server".equals(cause.getMessage());
+    return isClosed
         ? "no node answers, and one closes the connection, as an overloaded node does"
         : null;
   }

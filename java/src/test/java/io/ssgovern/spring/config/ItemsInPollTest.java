@@ -24,6 +24,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.stream.Collectors;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.BeforeEach;
+import org.junit.jupiter.api.RepeatedTest;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.junit.jupiter.api.io.TempDir;
@@ -238,14 +239,19 @@ class ItemsInPollTest {
     assertTrue(error.getMessage().contains("the nodes are full"), error.getMessage());
   }
 
-  @Test
+  /** The JDK's exception depends on the moment at which the close arrives. */
+  @RepeatedTest(50)
   void connectionThatIsClosedUnreadCountsAsRefusal() throws Exception {
+    Thread closing;
     try (ServerSocket busy = new ServerSocket(0, 50, InetAddress.getLoopbackAddress())) {
-      new Thread(() -> closeAll(busy)).start();
+      closing = new Thread(() -> closeAll(busy));
+      closing.start();
       settings.put("ssgovern.server", "127.0.0.1:" + busy.getLocalPort());
       Exception error = assertThrows(IllegalStateException.class, this::createBeans);
       assertTrue(error.getMessage().contains("as an overloaded node does"), error.getMessage());
     }
+    // The port stays open until its `accept` has returned.
+    closing.join();
     Exception error = assertThrows(IllegalStateException.class, this::createBeans);
     assertFalse(error.getMessage().contains("overloaded"), error.getMessage());
   }
