@@ -14,6 +14,7 @@ from itertools import chain
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.item import CONFIG
+from ssgovern.capabilities.polling.freshness import Freshness
 from ssgovern.capabilities.polling.items.shared_item import SharedItem
 from ssgovern.capabilities.polling.services.shared_service import SharedService, Trials, service_of
 from ssgovern.capabilities.polling.shared_copy import CopyContext, SharedCopy
@@ -55,6 +56,7 @@ class SharedCopies:
     ) -> None:
         self.has_unclaimed = registry.has_unclaimed
         self.everyone: dict[PollingSubscriber, None] = {}
+        self.freshness = Freshness(cluster)
         self._node = node
         self._registry = registry
         self._applied = applied

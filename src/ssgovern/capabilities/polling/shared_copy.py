@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import math
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, NamedTuple
 
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.model import LogPosition, ServiceKey
+from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import Change
 
@@ -33,6 +35,8 @@ class SharedCopy(ABC):
         self.has_failed = False
         """Whether the subscription was rejected. The node then replaces the copy."""
         self.is_closed = False
+        self.complete_s = -math.inf
+        """The copy is known to have every change that was committed before this time."""
         self.used_s = asyncio.get_running_loop().time()
 
     def __repr__(self) -> str:
@@ -46,6 +50,10 @@ class SharedCopy(ABC):
     @abstractmethod
     def subscribers_of(self, topic: ServiceKey) -> Iterator[PollingSubscriber]:
         """Yield the programs that get a topic from this copy, some possibly twice."""
+
+    @abstractmethod
+    def watches(self) -> list[Watch[Any]]:
+        """Return the subscriptions of a loaded copy."""
 
     @abstractmethod
     def covers(self, topic: ServiceKey) -> bool:

@@ -12,6 +12,7 @@ from support.pollers import PolledCluster, Poller, ask, until, with_polled_clust
 import ssgovern
 from ssgovern.capabilities.rules.quota import native
 from ssgovern.model import LogPosition, ServiceKey, shard_of
+from ssgovern.model.topics import topic_of
 from ssgovern.sdk.client.operating.delivery import wait_for_delivery
 from ssgovern.server.api.foreign.port_loads import TOLERATED_CLIENTS
 
@@ -201,3 +202,53 @@ def test_programs_of_one_node_divide_a_limit(
         assert [*held.values()] == [250_000] * 4
 
     with_polled_cluster(body)
+
+
+@pytest.mark.parametrize("change", ["instance", "last instance", "rule", "item", "deleted item"])
+def test_a_program_that_moves_to_a_lagging_node_never_goes_back(change: str) -> None:
+    """It keeps what it has brought, and gets the changes that follow."""
+
+    async def body(cluster: PolledCluster) -> None:
+        admin, items = cluster.admin, cluster.admin.configuration
+        service, names = next(not_held_by(cluster, 5)), (f"item-{n}" for n in count())
+        item = next(e for e in names if not cluster.holds(5, topic_of("config", key_of(e))))
+        first = await admin.register(service, host="h", port=1)
+        await items.publish(item, "old")
+        cluster.start(await Poller("resident", 5, service, items=(item,)).catch_up())
+        program = await Poller("web", 1, service, items=(item,)).catch_up()
+        for node in range(1, 5):
+            cluster.world.network.delay_connections(f"n{node}", "n5", 1.5)
+        await {
+            "instance": lambda: admin.register(service, host="h", port=2),
+            "last instance": first.deregister,
+            "rule": lambda: items.publish(
+                f"@{service}/ssg-rules.route.yaml", _ROUTE.format(service, "v1"), force=True
+            ),
+            "item": lambda: items.publish(item, "new"),
+            "deleted item": lambda: items.delete(item),
+        }[change]()
+        await program.poll()
+        program.node, program.answers = 5, []
+        cluster.start(program)
+        await asyncio.sleep(12)
+        assert not [e for e in program.answers if e["services"] or e["items"]]
+        await admin.register(service, host="h", port=3)
+        await until(lambda: "h:3" in program.ids(service), 1)
+
+    with_polled_cluster(body, 5)
+
+
+def test_a_program_that_brings_an_older_state_gets_the_newer_one() -> None:
+    """The comparison with the primaries ends at once if the node does not lag."""
+
+    async def body(cluster: PolledCluster) -> None:
+        service, items = next(not_held_by(cluster, 5)), cluster.admin.configuration
+        await items.publish("a.txt", "old")
+        program = await Poller("web", 1, service, items=("a.txt",)).catch_up()
+        await cluster.admin.register(service, host="h", port=1)
+        await items.delete("a.txt")
+        program.node = 5
+        cluster.start(program)
+        await until(lambda: program.ids(service) and not program.items["a.txt"]["version"], 0.5)
+
+    with_polled_cluster(body, 5)

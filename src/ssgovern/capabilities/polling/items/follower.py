@@ -43,7 +43,7 @@ class Secret(NamedTuple):
 class _Use:
     """One item of one program."""
 
-    __slots__ = ("confirmed", "copy", "received", "sent", "version")
+    __slots__ = ("brought_s", "confirmed", "copy", "received", "sent", "version")
 
     def __init__(self, copy: SharedItem) -> None:
         self.copy = copy
@@ -51,6 +51,8 @@ class _Use:
         """What the program's last poll has named."""
         self.sent: ItemState | None = None
         """What the last answer had. The program may apply it at any moment until its next poll."""
+        self.brought_s: float | None = None
+        """When the program named a tag from another node, until this one is known to be newer."""
         self.confirmed = UNCONFIRMED
 
 
@@ -93,6 +95,10 @@ class ItemsFollower(PollingSubscriber):
             self._report, self.is_due = report, True
         for name, each in asked.items():
             use = self._uses[name]
+            if use.received != each.received:
+                tag = each.received.removesuffix(_DENIED)
+                is_ours = not tag or (use.sent is not None and tag_of(use.sent.version) == tag)
+                use.brought_s = None if is_ours else self._wakeups.loop.time()
             if use.received != each.received or use.version != each.version:
                 use.received, use.version, self.is_due = each.received, each.version, True
 
@@ -168,12 +174,21 @@ class ItemsFollower(PollingSubscriber):
         if any(each.version and each.version.release for each in states.values()):
             states = self._of_whole_releases(states)
         self.is_loaded |= len(states) == len(self._uses)
-        if not self.is_loaded:
+        if not (self.is_loaded and all(self._is_no_older(*each) for each in states.items())):
             return {}
         for use, state in states.items():
             if use.sent is None:
                 self._maybe_confirm(use, state)
         return states
+
+    def _is_no_older(self, use: _Use, state: ItemState) -> bool:
+        """Whether a version is known to be at least as new as the one that the program has."""
+        if use.brought_s is not None and (
+            use.received.removesuffix(_DENIED) == tag_of(state.version)
+            or self._copies.freshness.includes(use.copy, use.brought_s, self)
+        ):
+            use.brought_s = None
+        return use.brought_s is None
 
     def _of_whole_releases(self, states: dict[_Use, ItemState]) -> dict[_Use, ItemState]:
         found: dict[_Use, ItemState] = {}

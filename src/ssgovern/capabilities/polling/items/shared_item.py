@@ -104,6 +104,9 @@ class SharedItem(SharedCopy):
     def subscribers_of(self, topic: ServiceKey) -> Iterator[PollingSubscriber]:
         return iter(self.users)
 
+    def watches(self) -> list[Watch[Any]]:
+        return [self._watch]
+
     def covers(self, topic: ServiceKey) -> bool:
         return topic == self.topic
 

@@ -37,6 +37,7 @@ class _Use:
     __slots__ = (
         "applied",
         "blamed",
+        "brought_s",
         "confirmed",
         "confirmed_fault",
         "confirmed_tag",
@@ -61,6 +62,8 @@ class _Use:
         """What the program's last poll has named."""
         self.sent: tuple[str, ServiceRevision] | None = None
         """What the last answer had. The program may apply it at any moment until its next poll."""
+        self.brought_s: float | None = None
+        """When the program named a tag from another node, until this one is known to be newer."""
         self.confirmed: ServiceRevision | None = None
         self.confirmed_tag = self.confirmed_fault = ""
         self.blamed: dict[str, int] | None = None
@@ -128,6 +131,7 @@ class ServicesFollower(PollingSubscriber):
         "_uses",
         "_variants",
         "held_until_s",
+        "own",
     )
 
     def __init__(
@@ -137,6 +141,8 @@ class ServicesFollower(PollingSubscriber):
         super().__init__(who, wakeups)
         self.held_until_s = math.inf
         """When to send the additions that `changes` has held back."""
+        self.own = group
+        """The program's own service. Its name is empty if the program has none."""
         self._sent_s = -math.inf
         self._copies = copies
         self._group = group
@@ -161,6 +167,8 @@ class ServicesFollower(PollingSubscriber):
                 self._uses[name] = use
                 if use.applied != each.applied:
                     use.applied, self.is_due = each.applied, True
+                    is_ours = not use.applied or (use.sent and use.sent[0] == use.applied)
+                    use.brought_s = None if is_ours else self._wakeups.loop.time()
                 use.fault = each.fault
         finally:
             for use in before.values():
@@ -231,6 +239,7 @@ class ServicesFollower(PollingSubscriber):
 
     def _introduce(self, state: ServicesState, program_id: str, own: str) -> None:
         labels, features = state.labels, state.features
+        self.own = self._group._replace(service=own)
         zone = labels.get("zone", "")
         self._identity = AudienceIdentity(state.host or program_id, (state.name,), zone, labels)
         self._variants = Variant.of(features, own=False), Variant.of(features, own=True)
@@ -279,8 +288,11 @@ class ServicesFollower(PollingSubscriber):
         use.is_switching = False
         if not (use.has_had_list or use.own) and use.applied and self._is_restoring(copy, revision):
             return None
-        use.has_had_list = True
         rendering = copy.rendering(self._variants[use.own], revision)
+        brought_s = None if rendering.tag == use.applied else use.brought_s
+        if brought_s is not None and not self._copies.freshness.includes(copy, brought_s, self):
+            return None
+        use.has_had_list, use.brought_s = True, None
         if use.sent is None and rendering.tag == use.applied:
             use.confirm(rendering.tag, revision)
         return rendering, revision

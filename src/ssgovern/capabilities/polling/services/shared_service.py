@@ -93,6 +93,7 @@ class SharedService(SharedCopy):
         self._feed = RuleFeed(context.relay, key, self._on_rules, is_in_trial=self._is_in_trial)
         self._pairing: RulePairing | None = None
         self._view: TopicView[Instance] | None = None
+        self._list_watches: list[Watch[Instance]] = []
         self._rule_watches: list[Watch[ReceivedDocument]] = []
         self._listed: tuple[Instance, ...] = ()
         self._revision: ServiceRevision | None = None
@@ -176,6 +177,9 @@ class SharedService(SharedCopy):
         self.revision(is_checked=True)
         return (each.subscriber for each in self.users if not (each.own and topic == self.key))
 
+    def watches(self) -> list[Watch[Any]]:
+        return [*self._list_watches, *self._rule_watches]
+
     def covers(self, topic: ServiceKey) -> bool:
         every = ServiceKey(self.key.namespace, DEFAULT_GROUP, EVERY_SERVICE)
         return service_of(topic) in (self.key, every)
@@ -208,6 +212,7 @@ class SharedService(SharedCopy):
             with ExitStack() as opened:
                 watch: Watch[Instance] = watches.open(self.key, self)
                 opened.callback(watches.release, watch, self)
+                self._list_watches.append(watch)
                 for owner in (self.key.service, EVERY_SERVICE):
                     self._rule_watches.append(watches.open(feed.pattern_of(owner), self))
                     opened.callback(watches.release, self._rule_watches[-1], self)
