@@ -119,6 +119,7 @@ class _CurrentStarter(_Starter):
     def __init__(self, fleet: Fleet, program: CompanyProgram, tasks: asyncio.TaskGroup) -> None:
         super().__init__(fleet, program, tasks)
         self._requests = NodeRequests(fleet, program, self._pool)
+        self._reporter = Reporter(fleet, program, self._requests)
         self._serial = 0
         self._last_node = 0
         self._is_polled = False
@@ -129,7 +130,7 @@ class _CurrentStarter(_Starter):
         with closing(self._pool):
             await application.import_items(nodes, application.id)
             self._poll_again()
-            self._start(Reporter(self._fleet, self._program, nodes).run())
+            self._start(self._reporter.run())
             # Without a disk cache, it registers only once a node has answered its poll.
             await application.has_own_rules.wait()
             application.add_own_address()
@@ -198,6 +199,7 @@ class _CurrentStarter(_Starter):
         if answer["resend"]:
             return True
         self._last_node, self._is_polled = answer["node"], True
+        self._reporter.polled_tag = answer["reporting"]
         application.apply_services(answer["services"])
         if answer["items_problem"] is None:
             application.apply_items(answer["items"])

@@ -1,6 +1,7 @@
 """The telemetry of a modelled starter: its classes `Collectors`, `Reporter` and `Delivery`.
 
 A starter asks a node for the collectors every 30 s, and sooner while it knows none or doubts one.
+Since 0.9, it does not ask while its polls show that nothing has changed.
 In the first second of every 10 s, it sends one report on a new connection. The model's report has
 the samples of a JVM, and one served and one sent call a second. It drops a report that fails.
 """
@@ -25,6 +26,7 @@ from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _PAUSE_S_MIN, _PAUSE_S_MAX = 2.0, 30.0
 _INTERVAL_S, _SPREAD_S = 10.0, 1.0
+_CHANGED_S = 10.0
 _TIMEOUT_S = 7.0
 _CELL_OF_20_MS = -91
 _POOLS = ("G1 Eden Space", "G1 Survivor Space", "G1 Old Gen", *(f"Code {n}" for n in range(5)))
@@ -62,11 +64,16 @@ class Reporter:
         self._id, self._sequence = os.urandom(16), 0
         self._collector_port = 0
         self._is_doubted = False
+        self._tag = ""
+        self.polled_tag = ""
+        """The tag of the collectors and settings in the last answer of `pollAll`."""
 
     async def run(self) -> None:
         """Run until cancelled."""
-        pause_s, asks_at_s = _PAUSE_S_MIN, 0.0
+        pause_s, left_s, asks_at_s = _PAUSE_S_MIN, 0.0, 0.0
         while True:
+            if left_s >= _PAUSE_S_MAX and self._tag and self._tag == self.polled_tag:
+                asks_at_s = time.time() + _PAUSE_S_MIN + random.uniform(0.0, _CHANGED_S)
             if self._is_doubted or time.time() >= asks_at_s:
                 await self._ask()
                 is_found = self._collector_port != 0
@@ -87,6 +94,7 @@ class Reporter:
         self._is_doubted = False
         answer = await self._nodes.send("GET", f"reporting/{self._program.service.name}")
         if answer is not None:
+            self._tag = answer.get("tag", "")
             ports = [each["port"] for each in answer["collectors"] if each["is_available"]]
             self._collector_port = ports[0] if ports else 0
 

@@ -29,7 +29,7 @@ pytestmark = [needs_spring, pytest.mark.timeout(900)]
 
 _CALLEE = CompanyService(10)
 _PROGRAM = CompanyProgram(0, CompanyService(0), (_CALLEE,))
-_REPORTING = _PROGRAM.service.name
+_POLLS = "all", "default"
 
 
 def _route(exchange: Exchange) -> str:
@@ -60,10 +60,14 @@ def _sent(exchanges: list[Exchange]) -> set[str]:
 
 
 def _at_rest(balancer: RecordingBalancer) -> list[Exchange]:
-    """Return the requests between the last two questions for the collectors."""
+    """Return the requests of the last six polls of services, which take 30 s."""
     exchanges = [*balancer.exchanges]
-    *_, first, last = (at for at, each in enumerate(exchanges) if each.route == _REPORTING)
-    return exchanges[first:last]
+    polls = [at for at, each in enumerate(exchanges) if each.route in _POLLS]
+    return exchanges[polls[-7] : polls[-1]]
+
+
+def _polls(balancer: RecordingBalancer) -> int:
+    return sum(len(balancer.of(each)) for each in _POLLS)
 
 
 async def _until(is_done: Callable[[], bool]) -> None:
@@ -111,8 +115,8 @@ async def _record(port: str, place: Place, web_port: int) -> list[RecordingBalan
                 await asyncio.to_thread(jvm.registered)
                 async with httpx.AsyncClient(trust_env=False, timeout=START_S) as web:
                     (await web.get(f"http://{HOST}:{jvm.port}/")).raise_for_status()
-                asked = [(each, len(each.of(_REPORTING))) for each in (real, modelled)]
-                await _until(lambda: all(len(e.of(_REPORTING)) >= n + 2 for e, n in asked))
+                polled = [(each, _polls(each)) for each in (real, modelled)]
+                await _until(lambda: all(_polls(each) >= before + 13 for each, before in polled))
                 assert (fleet.unserved, fleet.failures, fleet.losses) == (set(), {}, {})
             finally:
                 jvm.process.kill()
@@ -135,6 +139,7 @@ def test_a_model_sends_the_requests_of_its_starter(
     ours, theirs = (Counter(map(_route, _at_rest(each))) for each in (modelled, real))
     # Where a period begins decides whether it has one more request of a kind.
     assert all(abs(ours[route] - count) <= 1 for route, count in theirs.items()), (ours, theirs)
+    assert port != "starter" or len(theirs) == 1, "at rest, it only polls"
     for name, each in ("real", real), ("modelled", modelled):
         rest = _at_rest(each)
         measured.append(

@@ -66,6 +66,8 @@ class Poller:
         self.authorization = token and f"Bearer {token}"
         self.services: dict[str, dict[str, Any]] = {each: {"tag": ""} for each in services}
         self.items: dict[str, dict[str, Any]] = {e: {"tag": "", "version": 0} for e in items}
+        self.own = ""
+        """The one of its services that it serves."""
         self.labels: dict[str, str] = {}
         self.lease: dict[str, str] | None = None
         self.report: dict[str, object] = {}
@@ -95,7 +97,10 @@ class Poller:
 
     def state(self) -> dict[str, object]:
         who = {"name": self.name, "host": self.name, "labels": self.labels}
-        services = [{"service": name, "applied": e["tag"]} for name, e in self.services.items()]
+        services = [
+            {"service": name, "own": name == self.own, "applied": each["tag"]}
+            for name, each in self.services.items()
+        ]
         items = [
             {"name": name, "received": each["tag"], "version": each["version"]}
             for name, each in self.items.items()

@@ -1,4 +1,7 @@
-"""The bodies of `pollAll`, which joins `pollServices`, `pollItems` and the renewal of a lease."""
+"""The bodies of `pollAll` and `getReporting`.
+
+`pollAll` joins `pollServices`, `pollItems` and the renewal of a lease.
+"""
 
 from __future__ import annotations
 
@@ -60,3 +63,27 @@ class PolledChanges(Body):
     items_problem: Problem | None = Field(description="the error that `pollItems` would return")
     lease_age_ms: int | None = Field(description="the time since this node last renewed the lease")
     lease_lost: bool = Field(description="the lease is unknown or has expired: register again")
+    reporting: str = Field(
+        default="", description="the `tag` that `getReporting` would return; empty if it is unknown"
+    )
+
+
+class ReportTarget(Body):
+    """A collector that the nodes have admitted. No other may receive a program's token."""
+
+    id: str
+    host: str
+    port: int
+    mapped_port: int = Field(description="try this port first, if it is not 0")
+    is_at_node: bool = Field(description="use the host at which the program reaches the node")
+    is_available: bool
+
+
+class Reporting(Body):
+    """The collectors, and the report settings of one service."""
+
+    collectors: list[ReportTarget]
+    tls: bool = Field(description="whether the collectors speak TLS")
+    settings: dict[str, str] = Field(description="those that the configuration centre has")
+    problem: str = Field(description="why an item with settings is ignored; empty if none is")
+    tag: str = Field(default="", description="ask again when `pollAll` has another `reporting`")

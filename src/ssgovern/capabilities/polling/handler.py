@@ -29,7 +29,7 @@ _SECRETS_S = 2.0
 _NOT_LOADED = "the items have not arrived at this node yet: try again, or ask another node"
 _CHANGES = (
     b'{"node":%d,"resend":%b,"move":%b,"services":[%b],"items":[%b],"items_problem":%b,'
-    b'"lease_age_ms":%b,"lease_lost":%b}'
+    b'"lease_age_ms":%b,"lease_lost":%b,"reporting":"%b"}'
 )
 _BOOLEANS = b"false", b"true"
 
@@ -202,6 +202,9 @@ def _answer(
     age_ms = b"null"
     if lease is not None and lease.renewed_s is not None:
         age_ms = b"%d" % ((asyncio.get_running_loop().time() - lease.renewed_s) * 1000.0)
+    program, reporting = poll.programs.find(poll.session_id), b""
+    if program is not None and program.services is not None:
+        reporting = poll.programs.reporting.tag_of(program.services.own)
     fields = (
         poll.programs.node,
         _BOOLEANS[resend],
@@ -211,5 +214,6 @@ def _answer(
         b"null" if problem is None else to_json(problem_of(problem).model_dump()),
         age_ms,
         _BOOLEANS[lease is not None and lease.is_lost],
+        reporting,
     )
     return Answer(_CHANGES % fields)

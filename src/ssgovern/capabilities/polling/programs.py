@@ -17,6 +17,7 @@ from ssgovern.capabilities.polling.items.follower import ItemsFollower
 from ssgovern.capabilities.polling.joint_shares import JointShares
 from ssgovern.capabilities.polling.leases import PolledLease, Renewals
 from ssgovern.capabilities.polling.moves import Moves
+from ssgovern.capabilities.polling.report_settings import ReportSettings
 from ssgovern.capabilities.polling.room import Room
 from ssgovern.capabilities.polling.services.follower import ServicesFollower
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber, Wakeups
@@ -90,6 +91,7 @@ class Programs:
             self.node, backend.registry, self.applied, self.cluster, start, most
         )
         self.renewals = Renewals(backend, context.access, start)
+        self.reporting = ReportSettings(backend, self.copies, start)
         self.moves = Moves(context.loads, self.cluster, start)
         self.joint_shares = JointShares()
         self.dismissals = Dismissals(backend.fitness)
@@ -199,6 +201,7 @@ class Programs:
                 self._end_absent(now_s := self._wakeups.loop.time())
                 self.joint_shares.sweep(now_s)
             self.copies.sweep()
+            self.reporting.sweep(now_s)
 
     def _end_absent(self, now_s: float) -> None:
         before_s = now_s - ABSENT_S

@@ -268,3 +268,20 @@ def test_too_many_topics_refuse_only_the_poll_that_adds_one() -> None:
         assert [each.client_name for each in listed] == ["served"]
 
     with_polled_cluster(body, settings={"limits.followed_max": "2"})
+
+
+def test_polls_show_when_the_report_settings_have_changed() -> None:
+    """The tag stays while nothing changes, so the program need not ask again."""
+
+    async def body(cluster: PolledCluster) -> None:
+        program = Poller("web", 1, "web")
+        program.own = "web"
+        cluster.start(program)
+        first = (await ask(1, "GET", "reporting/web"))[1]["tag"]
+        await asyncio.sleep(120)
+        assert {each["reporting"] for each in program.answers[-20:]} == {first}
+        await cluster.admin.configuration.publish("@web/ssg-report.properties", "log_level=info")
+        await until(lambda: program.answers[-1]["reporting"] != first, 15)
+        assert (await ask(1, "GET", "reporting/web"))[1]["tag"] == program.answers[-1]["reporting"]
+
+    with_polled_cluster(body)

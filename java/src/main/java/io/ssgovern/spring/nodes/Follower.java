@@ -152,6 +152,11 @@ public final class Follower implements AutoCloseable {
     return obstacle;
   }
 
+  /** Returns whether the last poll has shown that an answer of {@code getReporting} still holds. */
+  public boolean isReportingCurrent(String tag) {
+    return !tag.isEmpty() && tag.equals(poll.reporting);
+  }
+
   /** Returns the names of all services. Does not wait for nodes that are known to be absent. */
   public List<String> names() {
     return isCutOff ? catalog.last() : catalog.fetch();

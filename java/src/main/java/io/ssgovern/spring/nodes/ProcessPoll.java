@@ -36,6 +36,9 @@ final class ProcessPoll extends LongPoll {
   /** When to leave the old routes, while they are in use. */
   volatile long retryAtNs;
 
+  /** The last answer's tag of the collectors and report settings; empty if it had none. */
+  volatile String reporting = "";
+
   private final Follower follower;
   private final Nodes nodes;
   private final String path;
@@ -94,6 +97,7 @@ final class ProcessPoll extends LongPoll {
 
   private void useOldRoutes(boolean isNeeded) {
     usesOldRoutes = isNeeded;
+    reporting = isNeeded ? "" : reporting;
     if (items != null) {
       items.setCarried(!isNeeded);
     }
@@ -130,6 +134,7 @@ final class ProcessPoll extends LongPoll {
     }
     // After a lost lease, the node must get a state even if the next registration restores this.
     delivered = answer.flag("lease_lost") ? null : state;
+    reporting = answer.text("reporting");
     lastNode = (long) answer.number("node", 0);
     if (answer.flag("move")) {
       nodes.leave(node);

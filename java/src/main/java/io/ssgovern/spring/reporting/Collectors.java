@@ -17,10 +17,12 @@ import java.util.List;
 import java.util.Map;
 import java.util.UUID;
 import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ThreadLocalRandom;
 import org.apache.commons.logging.LogFactory;
 
 /**
- * Asks the nodes for the collectors and for this service's report settings, again and again.
+ * Asks the nodes for the collectors and for this service's report settings. It asks again when the
+ * poll shows a change, or every 30 s at a node that cannot show that.
  *
  * <p>Invariant: the token goes only to collectors that a node has admitted. While no node answers,
  * the last answer stays.
@@ -30,6 +32,9 @@ final class Collectors {
 
   private static final double PAUSE_S_MIN = 2;
   private static final double PAUSE_S_MAX = 30;
+
+  /** All processes learn of a change together, so their requests are spread over this time. */
+  private static final double SPREAD_S = 10;
 
   /** One collector. */
   static final class Collector {
@@ -61,6 +66,8 @@ final class Collectors {
   private final Follower follower;
   private final String salt = UUID.randomUUID().toString();
   private String fault = "";
+  private String tag = "";
+  private boolean isSettled;
   private double leftS;
   private double pauseS = PAUSE_S_MIN;
 
@@ -71,6 +78,9 @@ final class Collectors {
   }
 
   private void follow() {
+    if (isSettled && follower.isReportingCurrent(tag)) {
+      leftS = PAUSE_S_MIN + ThreadLocalRandom.current().nextDouble(SPREAD_S);
+    }
     if (leftS <= 0 || isDoubted) {
       isDoubted = false;
       ask();
@@ -78,6 +88,7 @@ final class Collectors {
       boolean isFound = all.stream().anyMatch(each -> each.isAvailable);
       pauseS = isFound ? PAUSE_S_MIN : Math.min(1.5 * pauseS, PAUSE_S_MAX);
       leftS = isFound ? PAUSE_S_MAX : pauseS;
+      isSettled = leftS == PAUSE_S_MAX;
     }
     leftS -= PAUSE_S_MIN;
     follower.later(PAUSE_S_MIN, this::follow);
@@ -91,6 +102,7 @@ final class Collectors {
       found.sort(Comparator.comparing(each -> UUID.nameUUIDFromBytes(salted(each.id))));
       all = found;
       problem = "";
+      tag = answer.text("tag");
       String newFault = answer.text("problem");
       if (newFault.isEmpty() || settings.isEmpty()) {
         settings = answer.get("settings").map(Json::text);
