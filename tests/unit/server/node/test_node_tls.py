@@ -96,6 +96,15 @@ def test_a_node_knows_itself_by_its_key_and_others_by_their_names(papers: Papers
         assert trust.context.check_hostname
 
 
+def test_another_loopback_address_with_the_same_port_is_a_peer(papers: Papers) -> None:
+    """Regression: three nodes on 127.0.0.21 to 127.0.0.23 took each other for themselves."""
+    tls = opened(papers)
+    for own, same in (("127.0.0.21", "127.0.0.21"), ("127.0.0.1", "localhost")):
+        tls.set_here(7420, [own])
+        assert tls.trust(same, 7420).context is tls.material.myself
+        assert tls.trust("127.0.0.22", 7420).context is tls.material.dialling
+
+
 @pytest.mark.parametrize(("client_auth", "shown"), [("none", False), ("optional", True)])
 def test_nodes_show_certificates_where_clients_may(
     client_auth: str, shown: bool, papers: Papers

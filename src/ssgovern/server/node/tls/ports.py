@@ -46,6 +46,7 @@ _VERIFY_MODES = {
     "optional": ssl.CERT_OPTIONAL,
     "required": ssl.CERT_REQUIRED,
 }
+_LOCALHOST = frozenset({"localhost", "127.0.0.1", "::1"})
 
 
 @dataclass(frozen=True, slots=True)
@@ -198,7 +199,9 @@ class NodeTls:
     def trust(self, host: str, port: int) -> Trust:
         """Return how to verify the server at an address (`transport.tls.TlsDialler`)."""
         hosts = self._hosts
-        near = is_loopback(host) and any(is_any(each) or is_loopback(each) for each in hosts)
+        # Any other loopback address may be a peer's, unless this node listens on all addresses.
+        is_localhost = folded(host) in _LOCALHOST and not _LOCALHOST.isdisjoint(hosts)
+        near = is_localhost or (is_loopback(host) and any(map(is_any, hosts)))
         if port in self._ports and (near or folded(host) in hosts):
             return Trust(self.material.myself, host)
         return Trust(self.material.dialling, host)
