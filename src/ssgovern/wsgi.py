@@ -14,7 +14,7 @@ from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 from ssgovern import blocking
 from ssgovern.sdk.client.connecting.introduction import service_of_run
 from ssgovern.sdk.client.registering.listening import place_of
-from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S
+from ssgovern.sdk.client.registering.presence import DRAIN_S
 from ssgovern.sdk.client.registry import connect
 from ssgovern.sdk.hooks.app_proxy import AppProxy
 from ssgovern.sdk.hooks.server_process import ServerProcess
@@ -39,7 +39,7 @@ def govern(
     port: int | None = None,
     listen: int | str | None = None,
     drain_timeout: float = DRAIN_S,
-    grace: float = GRACE_S,
+    grace: float | None = None,
     **options: Unpack[Options],
 ) -> A:
     """Wrap the application so that it obeys the rules of `service`. Safe to call before a fork.

@@ -28,7 +28,7 @@ from ssgovern.sdk.client.registering.listening import (
     listening_at,
     place_of,
 )
-from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S, Presence
+from ssgovern.sdk.client.registering.presence import DRAIN_S, Presence
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.sdk.hooks.app_proxy import AppProxy
 from ssgovern.sdk.hooks.asgi_middleware import (
@@ -63,7 +63,7 @@ def govern(
     port: int | None = None,
     listen: int | str | None = None,
     drain_timeout: float = DRAIN_S,
-    grace: float = GRACE_S,
+    grace: float | None = None,
     **options: Unpack[Options],
 ) -> A:
     """Wrap the application so that it is an instance of `service` while its server listens.
@@ -71,8 +71,9 @@ def govern(
     `port` is where callers connect; leave it out if `ss-govern run` registers the server. `listen`
     is the server's own port or Unix socket path, if that differs, as behind a proxy or in a
     container. After a stop signal, the server keeps serving until every subscriber knows that the
-    instance is out of traffic (at most `drain_timeout` seconds), plus `grace` seconds for requests
-    in flight. A second signal stops it immediately. `proxies` lists the reverse proxies whose
+    instance is out of traffic (at most `drain_timeout` seconds), plus `grace` seconds. By default,
+    that is 1 s for requests in flight, or up to 70 s while callers use another registry's port.
+    A second signal stops it immediately. `proxies` lists the reverse proxies whose
     `X-Forwarded-For` names the client. Other arguments are as in `ssgovern.connect` and
     `Registry.register`.
 
@@ -130,7 +131,7 @@ class _Instance:
         port: int,
         listen: int | str,
         drain_s: float,
-        grace_s: float,
+        grace_s: float | None,
     ) -> None:
         self._app = app
         self._registry = registry
@@ -269,7 +270,7 @@ class _Lifespan:
         served: ServedService,
         listen: int | str,
         drain_s: float,
-        grace_s: float,
+        grace_s: float | None,
         has_served: threading.Event,
     ) -> None:
         self._has_served = has_served

@@ -24,7 +24,7 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.gateway.commands.options import proxy_options
 from ssgovern.gateway.commands.sidecar import ProgramProxy, ProxyChoice
 from ssgovern.sdk.client.connecting.credentials import token_of
-from ssgovern.sdk.client.registering.presence import DRAIN_S, GRACE_S, Place, Presence
+from ssgovern.sdk.client.registering.presence import DRAIN_S, Place, Presence
 from ssgovern.sdk.telemetry.programs.reporter import LogSources, ProgramReporter
 
 _EXIT_NOT_EXECUTABLE = 126
@@ -115,10 +115,9 @@ def _encoding(_context: click.Context, _option: click.Parameter, name: str) -> s
     "--grace",
     "grace_s",
     type=click.FloatRange(min=0.0),
-    default=GRACE_S,
-    show_default=True,
     metavar="SECONDS",
-    help="Extra time after --wait for requests in flight.",
+    help="Extra time after --wait for requests in flight and callers' caches.  [default: 1, or up"
+    " to 70 while callers use another registry's port]",
 )
 @click.option(
     "--config",
@@ -180,7 +179,7 @@ async def run(
     interval_s: float,
     failures: int,
     wait_s: float,
-    grace_s: float,
+    grace_s: float | None,
     files: list[ConfigFile],
     signal_name: str | None,
     log_files: tuple[str, ...],

@@ -8,6 +8,7 @@ at the master through Linux's `/proc`. Invariant: if in doubt, a stop signal dra
 from __future__ import annotations
 
 import asyncio
+import math
 import os
 import signal
 import sys
@@ -19,6 +20,7 @@ from typing import Any
 
 from ssgovern.sdk.client.registering.listening import ListeningSocket
 from ssgovern.sdk.client.registering.presence import Presence
+from ssgovern.sdk.client.registering.stop_pause import GRACE_S
 
 LOOK_S = 60.0
 """How long a thread looks for the server's listening socket. The first request looks again."""
@@ -31,6 +33,8 @@ _MASTER_CLOSES_S = 1.0
 once, so a worker may receive its signal first.
 """
 _POLL_S = 0.02
+_UWSGI_MERCY_S = 60.0
+"""The default of uWSGI's `worker-reload-mercy`."""
 
 
 class ServerProcess:
@@ -71,7 +75,7 @@ class ServerProcess:
         return self.is_preloading or "uwsgi" in self.packages
 
     async def on_stop_request(
-        self, presence: Presence, port: ListeningSocket, drain_s: float, grace_s: float
+        self, presence: Presence, port: ListeningSocket, drain_s: float, grace_s: float | None
     ) -> bool:
         """Hand the instance over to the next worker, or else drain it; return whether it drained.
 
@@ -83,10 +87,10 @@ class ServerProcess:
             if not self.is_gunicorn or await _stays_open(port):
                 return False
         await presence.cancel_handover()
-        await presence.drain(timeout=drain_s, grace=grace_s)
+        await presence.drain(timeout=drain_s, grace=grace_s, killed_s=self._killed_s())
         if presence.registration is None:
             # Another worker on the same port may be registered, so requests may still arrive.
-            await asyncio.sleep(grace_s)
+            await asyncio.sleep(GRACE_S if grace_s is None else grace_s)
         else:
             # Another worker may have reached its last request just as the server was stopped.
             await presence.cancel_handover()
@@ -115,6 +119,12 @@ class ServerProcess:
             await presence.hand_over()
         else:
             await presence.cancel_handover()
+
+    def _killed_s(self) -> float:
+        """Return the time after which the server kills a worker that it has told to stop."""
+        if self.is_gunicorn:
+            return float(self._arbiter.cfg.graceful_timeout)
+        return _UWSGI_MERCY_S if "uwsgi" in self.packages else math.inf
 
     def _may_be_reloading(self, port: ListeningSocket) -> bool:
         is_kept = _is_open_in_parent(port)

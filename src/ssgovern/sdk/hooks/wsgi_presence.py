@@ -53,7 +53,7 @@ class WsgiPresence:
         port: int,
         listen: int | str,
         drain_s: float,
-        grace_s: float,
+        grace_s: float | None,
         flush_reports: Callable[[], None],
     ) -> None:
         self._served = served

@@ -98,6 +98,7 @@ class FakeNode:
         """What older epochs had from this revision on is not in the log."""
         self.has_subscribers_that_know = False
         """Whoever waits for subscribers is told that all have applied it."""
+        self.unconfirmed_ports: list[str] = []
         self.catch_up_late_s = 0.0
         """How long after its answer a new subscription is told what it lacks."""
 
@@ -273,7 +274,9 @@ class FakeNode:
                 )
             case applied_pb2.SubscribersRequest() | applied_pb2.AwaitAppliedRequest():
                 if self.mute[type_] or self.has_subscribers_that_know:
-                    return applied_pb2.AwaitAppliedResponse(applied=True)
+                    return applied_pb2.AwaitAppliedResponse(
+                        applied=True, unconfirmed_ports=self.unconfirmed_ports
+                    )
                 raise UnsupportedTypeError("this node is older than that", type=type_)
             case native_pb2.EventsRequest():
                 return native_pb2.EventsResponse(node_id=1, life=b"life", last=1)

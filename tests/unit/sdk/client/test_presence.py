@@ -10,7 +10,9 @@ from stage import Stage, connect, key
 from support.waiting import until
 
 from ssgovern.model import Instance, Status
+from ssgovern.sdk.client.registering import stop_pause
 from ssgovern.sdk.client.registering.presence import Place, Presence
+from ssgovern.sdk.client.registering.stop_pause import GRACE_PERIOD
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
@@ -68,6 +70,52 @@ def test_a_program_that_is_stopped_while_it_is_registered_is_drained() -> None:
             assert instance.status == model_pb2.STATUS_STOPPING
 
     stage.play(program)
+
+
+@pytest.mark.parametrize(
+    ("ports", "variables", "options", "pause_s", "is_warned"),
+    [
+        ([], {}, {}, 1, False),
+        (["nacos"], {}, {}, 40, False),
+        (["eureka", "nacos"], {}, {}, 70, False),
+        (["nacos"], {}, {"grace": 3}, 3, False),
+        (["nacos"], {}, {"killed_s": 30}, 20, True),
+        (["nacos"], {"KUBERNETES_SERVICE_HOST": "k"}, {}, 20, True),
+        (["eureka"], {"KUBERNETES_SERVICE_HOST": "k", GRACE_PERIOD: "90"}, {}, 70, False),
+        (["nacos"], {GRACE_PERIOD: "5s"}, {}, 1, True),
+    ],
+)
+def test_a_stop_outlasts_the_caches_of_other_registries_clients(
+    ports: list[str],
+    variables: dict[str, str],
+    options: dict[str, float],
+    pause_s: int,
+    is_warned: bool,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Regression: it left after 1 s. The pause ends before a kill, and then the log says so."""
+    monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    monkeypatch.setattr(stop_pause, "_CONTAINER_MARKS", ())
+    for name, value in variables.items():
+        monkeypatch.setenv(name, value)
+    stage, said = Stage(), []
+    stage.node.has_subscribers_that_know, stage.node.unconfirmed_ports = True, ports
+
+    async def listens_at(_host: str) -> bool:
+        return True
+
+    async def program(runtime: SimRuntime) -> None:
+        registry, loop = connect(runtime), asyncio.get_running_loop()
+        async with Presence(registry, "orders", 80, lambda *e: said.append(e), listens_at) as own:
+            own.want(Status.UP)
+            await until(lambda: own.registration is not None, 5.0)
+            # The loop's time is virtual.
+            before_s = loop.time()
+            await own.drain(**options)
+            assert round(loop.time() - before_s) == pause_s
+
+    stage.play(program)
+    assert any(GRACE_PERIOD in text for _, text in said) == is_warned
 
 
 def test_a_shared_client_keeps_no_instance_whose_reply_was_in_flight() -> None:

@@ -8,6 +8,7 @@ is not registered again.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
 from logging import DEBUG, INFO, WARNING
@@ -23,12 +24,11 @@ from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.operating.subscribers import Delivery
 from ssgovern.sdk.client.registering.handover import begin_handover, end_handover
 from ssgovern.sdk.client.registering.registration import Registration, checked
+from ssgovern.sdk.client.registering.stop_pause import GRACE_PERIOD, grace_period_s, stop_pause
 from ssgovern.sdk.client.registry import Registry
 
 DRAIN_S = 5.0
 """How long a drain waits for subscribers; below the 10 s that Docker allows for stopping."""
-GRACE_S = 1.0
-"""The time that calls in flight get to finish, after all subscribers have learned of a drain."""
 _PAUSE_S = 2.0
 _AWAY_S = 2.0
 """How long shutdown waits for a connection; enough for a node to restart."""
@@ -168,11 +168,17 @@ class Presence:
             except SsGovernError as error:
                 self._log(WARNING, f"{self._service} is unlisted until the next worker: {error}")
 
-    async def drain(self, *, timeout: float = DRAIN_S, grace: float = GRACE_S) -> None:
-        """Take the instance out of traffic; return when no subscriber sends calls to it any more.
+    async def drain(
+        self, *, timeout: float = DRAIN_S, grace: float | None = None, killed_s: float = math.inf
+    ) -> None:
+        """Take the instance out of traffic; return when no caller sends calls to it any more.
 
-        Registry errors are reported through `log`, never raised.
+        Without `grace`, the pause after the drain depends on the callers. `killed_s` is the time
+        after which the program's own server kills this process. Registry errors are reported
+        through `log`, never raised.
         """
+        loop = asyncio.get_running_loop()
+        killed_at_s = loop.time() + min(killed_s, grace_period_s())
         await self._stop_keeping(wait_s=min(timeout, _AWAY_S))
         held = self._registration
         if held is None:
@@ -192,7 +198,23 @@ class Presence:
             return
         if release.drained is not None and not release.complete:
             self._log(WARNING, f"after {timeout:g} s {_lacking(release.drained)} that {name} stops")
+        if grace is None:
+            ports = release.drained.unconfirmed_ports if release.drained is not None else ()
+            grace = self._pause_s(name, ports, killed_at_s - loop.time())
         await asyncio.sleep(grace)
+
+    def _pause_s(self, name: str, ports: Sequence[str], left_s: float) -> float:
+        pause = stop_pause(ports, left_s)
+        serves = f"{name} serves {pause.seconds:.0f} s more for the callers at {', '.join(ports)}"
+        if pause.seconds < pause.needed_s:
+            self._log(
+                WARNING,
+                f"{serves}, whose caches need {pause.needed_s:.0f} s, so they may lose calls: allow"
+                f" the process more time to stop, and state that time in {GRACE_PERIOD}",
+            )
+        elif ports:
+            self._log(INFO, f"{serves}, which confirm no drain")
+        return pause.seconds
 
     async def _end_handover(self, held: Registration) -> None:
         try:
