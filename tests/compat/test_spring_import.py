@@ -174,7 +174,8 @@ def test_items_reach_the_beans_in_order(shop: Shop, release: str) -> None:
         ("--to 127.0.0.1", True),
         ("--to cart", True),
     ):
-        shop.publish("cart.yaml", "{cart.title: trial, pool.size: 7}", f"{audience} --wait 120")
+        trial = "{cart.title: trial, pool.size: 7}"
+        shop.publish("cart.yaml", trial, f"{audience} --wait 120", code=int(not is_in))
         assert beans(program)["title"] == ("trial" if is_in else "for prod"), audience
         shop.run("config abandon cart.yaml")
         until_titled(program, "for prod")

@@ -50,14 +50,22 @@ class CachedItem:
         self.fetching = asyncio.Lock()
         """For a protocol that fetches a long content once, to put its digest into `rendered`."""
 
-    def version_for(self, identity: AudienceIdentity) -> ConfigVersion | None:
-        """Return the stored version that a client uses, or None if there is none."""
+    @property
+    def has_trial(self) -> bool:
+        """Whether only some clients use one of its versions."""
+        return any(each.audience is not None for each in self._versions())
+
+    def _versions(self) -> list[ConfigVersion]:
         versions: list[ConfigVersion] | None = self.rendered.get(ConfigVersion)
         if versions is None:
             found = versions_in(self.topic.copy_of(self.key).documents)
             versions = self.rendered[ConfigVersion] = [version for _, version in found]
+        return versions
+
+    def version_for(self, identity: AudienceIdentity) -> ConfigVersion | None:
+        """Return the stored version that a client uses, or None if there is none."""
         present = None
-        for each in versions:
+        for each in self._versions():
             if each.audience is None:
                 present = each
             elif is_in(each.audience, identity, self.key.service):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from dataclasses import replace
 from itertools import islice
 
 import click
@@ -13,9 +14,10 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, counted, duration_text, print_json, print_table, visible
 from ssgovern.cli.services.groups import for_reading, naming_group, print_group_advice
 from ssgovern.cli.services.other_ports import print_other_ports
-from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
+from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, SsGovernError
 from ssgovern.sdk.client.operating.applications import applications_of
 from ssgovern.sdk.client.operating.subscribers import (
+    NODE_CLIENT_NAME,
     Delivery,
     Release,
     ServiceSubscribers,
@@ -181,6 +183,7 @@ async def drain(
             on_progress=None if target.json else print_unconfirmed,
         )
         warn_of_dead_nodes(registry)
+        release = await _counting_programs(registry, release)
     code = report(target, release)
     if deregister and release.complete and release.gone is None:
         if not target.json:
@@ -222,7 +225,24 @@ async def release_instance(
     warn_of_dead_nodes(registry)
     if not release.removed:
         await print_group_advice(target, registry, service)
-    return report(target, release)
+    return report(target, await _counting_programs(registry, release))
+
+
+async def _counting_programs(registry: Registry, release: Release) -> Release:
+    """Leave the nodes out of a complete delivery's count, as `subscribers` does."""
+    if not release.complete:
+        return release
+    try:
+        found = await registry.subscribers(release.key.service, group=release.key.group)
+    except SsGovernError:
+        # The change is made, and needs no right to read.
+        return release
+    nodes = sum(each.client_name == NODE_CLIENT_NAME for each in found.subscribers)
+    drained, gone = (
+        None if each is None else replace(each, subscribers=max(0, each.subscribers - nodes))
+        for each in (release.drained, release.gone)
+    )
+    return replace(release, drained=drained, gone=gone)
 
 
 def report(target: Target, release: Release) -> int:

@@ -55,7 +55,8 @@ class ListeningClient(NamedTuple):
         app = "".join(filter(str.isprintable, (app or "")[:_APP_CHARS_MAX]))
         if self.name != _UNNAMED or app in ("", _NO_APP):
             return self
-        return self._replace(name=app + _NAMED)
+        names = tuple(app + _NAMED if each == _UNNAMED else each for each in self.identity.names)
+        return self._replace(name=app + _NAMED, identity=self.identity._replace(names=names))
 
 
 def listening_client(
@@ -63,6 +64,7 @@ def listening_client(
 ) -> ListeningClient:
     """Name a client. Long polls have no `connection_id`, so their address and app identify them."""
     id_ = client_id(connection_id, address, application_of(app))
+    identity = identity._replace(names=(*identity.names, _UNNAMED))
     return ListeningClient(id_, _UNNAMED, address, identity, bool(connection_id)).named(app)
 
 
@@ -105,6 +107,8 @@ class NacosFollowers:
         followers = self._by_item.setdefault(item.key, {})
         follower = followers.setdefault(client.id, _Follower(client, item))
         follower.item = item
+        if client.application:
+            follower.client = client
         follower.listens += 1
         if client.name == _UNNAMED:
             items = self._of_unnamed.setdefault(client.id, {})
@@ -139,7 +143,7 @@ class NacosFollowers:
             return
         item = follower.item
         follower.version = _number(version)
-        if follower.version == _number(item.version_for(client.identity)):
+        if follower.version == _number(item.version_for(self.identity_for(client, key))):
             follower.position = item.topic.copy_of(key).position
             follower.current_at = item.topic.changed_at
 
@@ -147,6 +151,15 @@ class NacosFollowers:
         """Return a client with the application that its items show, if it has no name."""
         items = None if client.application else self._of_unnamed.get(client.id)
         return client.named(self._app_of(client, items)) if items else client
+
+    def identity_for(self, client: ListeningClient, key: ServiceKey) -> AudienceIdentity:
+        """Return what the trial of an item selects a client by, including the name in `rows`."""
+        follower = None if client.application else self._by_item.get(key, {}).get(client.id)
+        # Looking for a name is costly, and only a trial needs it.
+        if follower is None or not follower.item.has_trial:
+            return client.identity
+        follower.client = self.named(follower.client)
+        return follower.client.identity
 
     def rows(self, key: ServiceKey) -> Iterator[applied_pb2.ServiceSubscriber]:
         """Yield the followers of an item."""

@@ -12,14 +12,16 @@ from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import NamedTuple
 
+from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.cached_items import CachedItem, CachedItems
-from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
     RevisionConflictError,
     SsGovernError,
+    UnavailableError,
 )
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, shard_of
 from ssgovern.model.names import place_options
@@ -211,6 +213,25 @@ class NacosItems:
         """Return the version on trial with its content, if there is one."""
         number = (await self._for(caller).latest(key)).trial
         return await self.read(caller, key, number) if number else None
+
+    async def listeners(self, caller: Caller, key: ServiceKey) -> dict[str, str]:
+        """Return the MD5 that each listening address has; "" if it has no version that is kept.
+
+        Of several clients at one address, the one with the oldest version counts.
+        """
+        self._context.access.check(caller.principal, READ, *key)
+        centre = await self._for(caller).configuration(key.namespace)
+        timeout_s = limits.HTTP_FORWARD_MS / 1000.0
+        found = await centre.followers(key.service, group=key.group, timeout=timeout_s)
+        if found.unanswered:
+            raise UnavailableError(f"node {found.unanswered[0]} did not list its listeners")
+        clients = [each for each in found.subscribers if each.port == "nacos" and each.says]
+        md5s = {}
+        for number in sorted({each.version for each in clients} - {0}):
+            with suppress(NotFoundError):
+                md5s[number] = md5_of((await self.read(caller, key, number)).content or b"")
+        clients.sort(key=lambda each: -each.version)
+        return {each.stated_address or each.address: md5s.get(each.version, "") for each in clients}
 
     # --- changing --------------------------------------------------------------------------
 

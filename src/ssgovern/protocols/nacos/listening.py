@@ -56,9 +56,10 @@ async def changed_items(
     """Return the opened items whose MD5 differs from the one that the client knows."""
     changed = []
     for item, copy in opened.items():
-        version = await items.cached.stored(copy, client.identity)
+        identity = items.followers.identity_for(client, item.key)
+        version = await items.cached.stored(copy, identity)
         try:
-            if await items.md5(caller, copy, client.identity) != known[item]:
+            if await items.md5(caller, copy, identity) != known[item]:
                 changed.append(item)
             else:
                 items.followers.on_received(client, item.key, version)

@@ -24,7 +24,9 @@ class AudienceIdentity(NamedTuple):
 
 def is_in(audience: Audience, identity: AudienceIdentity, item: str) -> bool:
     """Whether a program is in an audience."""
-    if audience.names and not set(audience.names) & {identity.key, *identity.names}:
+    # A program that lists show as `orders (run)` is also one of the service `orders`.
+    services = (each.partition(" (")[0] for each in identity.names)
+    if audience.names and {identity.key, *identity.names, *services}.isdisjoint(audience.names):
         return False
     if audience.zones and identity.zone not in audience.zones:
         return False

@@ -15,6 +15,7 @@ from ssgovern.model import DEFAULT_GROUP, LogPosition, Pattern, ServiceKey, chec
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.base import RegistryBase
 from ssgovern.sdk.client.capability import CapabilityClient
+from ssgovern.sdk.client.connecting.introduction import name_for
 from ssgovern.sdk.client.operating.delivery import OnDelivery
 from ssgovern.sdk.client.operating.subscribers import Delivery, ServiceSubscribers
 from ssgovern.sdk.configuration.approving import Approving
@@ -683,7 +684,12 @@ def item_source(
     async def find(name: str) -> ItemState | None:
         return await _find_absent(client, client.key(name, group), timeout)
 
-    return ItemSource(client.watches, identity, fetch, find, client.is_own_address)
+    def is_own(name: str) -> bool:
+        # A program without a name is listed under that of its service, once that is known.
+        service = client.program_name
+        return name in (service, name_for(service, "Python")) or client.is_own_address(name)
+
+    return ItemSource(client.watches, identity, fetch, find, is_own)
 
 
 async def _find_absent(

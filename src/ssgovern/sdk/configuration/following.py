@@ -68,7 +68,7 @@ class ItemSource(NamedTuple):
     identity: AudienceIdentity
     fetch: Fetch
     find: Find
-    is_own_address: Callable[[str], bool]
+    is_own_name: Callable[[str], bool]
     is_in_trial: IsInTrial | None = None
     """Decides in place of `identity`, if the follower serves other programs."""
 
@@ -92,7 +92,7 @@ class ItemFollower:
         """
         self.versions: dict[str, ConfigVersion] = {}
         """The versions in use, by item name."""
-        self._watches, self._identity, self._fetch, self._find, self._is_own_address, _ = source
+        self._watches, self._identity, self._fetch, self._find, self._is_own_name, _ = source
         self._is_in_trial = source.is_in_trial
         self._targets = tuple(targets)
         self._on_versions = on_versions
@@ -288,7 +288,7 @@ class ItemFollower:
     def _is_in_audience(self, name: str, trial: ConfigVersion) -> bool:
         audience = trial.audience
         assert audience is not None, "only a version with an audience is a trial"
-        names = (*self._identity.names, *filter(self._is_own_address, audience.names))
+        names = (*self._identity.names, *filter(self._is_own_name, audience.names))
         return is_in(audience, self._identity._replace(names=names), name)
 
     def _apply_pending(self) -> None:

@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+from contextlib import AsyncExitStack
 from pathlib import Path
+from typing import Any
 
 import pytest
 from support.foreign import ADMIN, GUARDED, Served
-from support.nacos_clients import with_nacos
+from support.nacos_clients import connected, with_nacos
 from support.nacos_tools import controller_registers, terraform_manages
 
 from ssgovern.protocols.nacos.http.routes import CONSOLE_ROUTES, ROUTES
+from ssgovern.protocols.nacos.items import md5_of
 from ssgovern.sdk.client.operating.access import AccessAdministration
 
 CLUSTER, INSTANCE = "/nacos/v1/ns/cluster", "/nacos/v1/ns/instance"
@@ -96,3 +99,53 @@ def test_admin_reads_show_only_what_the_caller_may_read(tmp_path: Path) -> None:
         assert (await http.put(CLUSTER, params=names | form)).status_code == 403
 
     with_nacos(tmp_path, body, GUARDED)
+
+
+def test_a_script_for_nacos_3_keeps_working(tmp_path: Path) -> None:
+    """Its responses are those of Nacos 3.0.3's controllers."""
+
+    async def body(served: Served) -> None:
+        async def data(method: str, path: str, **fields: object) -> Any:
+            got = await served.http["nacos"].request(method, f"/nacos/v3/{path}", params=fields)
+            assert (got.status_code, got.json()["code"]) == (200, 0), got.text
+            return got.json()["data"]
+
+        assert await data("GET", "admin/core/state/readiness") == "ok"
+        assert (await served.http["nacos"].get("/v3/console/health/readiness")).json()["code"] == 0
+
+        instance = {"serviceName": "db", "ip": "127.0.0.1", "port": 1}
+        assert await data("POST", "admin/ns/instance", **instance, weight=2) == "ok"
+        assert await data("PUT", "admin/ns/instance/partial", **instance, enabled=False) == "ok"
+        assert [(e.weight, e.enabled) for e in await served.registry.get("db")] == [(200, False)]
+        assert await data("DELETE", "admin/ns/instance", **instance) == "ok"
+        assert not await served.registry.get("db")
+
+        item = {"dataId": "a", "groupName": "DEFAULT_GROUP"}
+        await data("POST", "admin/cs/config", **item, content="old")
+        await data("POST", "admin/cs/config", **item, content="new", betaIps="10.0.0.2")
+        md5s = {"10.0.0.1": md5_of(b"old"), "10.0.0.2": md5_of(b"new")}
+        async with AsyncExitStack() as stack:
+            for ip, md5 in md5s.items():
+                client = connected(served.ports["nacos"], client_ip=ip)
+                known = [{"dataId": "a", "group": "DEFAULT_GROUP", "md5": md5}]
+                ok = (await stack.enter_async_context(client)).ok
+                await ok("ConfigBatchListenRequest", configListenContexts=known)
+            listeners = await data("GET", "admin/cs/config/listener", **item)
+        assert listeners == {"queryType": "config", "listenersStatus": md5s}
+        assert await data("DELETE", "admin/cs/config/beta", **item) is True
+        assert await served.registry.configuration.trial("a") is None
+        assert (await served.registry.configuration.get("a")).content == b"old"
+
+    with_nacos(tmp_path, body)
+
+
+def test_a_route_that_is_not_served_says_so(tmp_path: Path) -> None:
+    """Regression: with a method that a served path lacks, the message was "server error"."""
+
+    async def body(served: Served) -> None:
+        for path, status in (("ns/service", 405), ("ns/ops/switches", 404)):
+            got = await served.http["nacos"].post(f"/nacos/v3/admin/{path}")
+            assert got.status_code == status
+            assert got.json()["message"] == "ss-govern does not serve this route"
+
+    with_nacos(tmp_path, body)

@@ -110,7 +110,11 @@ def by_kind(observations: Iterable[Observation]) -> list[str]:
     runs = []
     for code, found in kinds.items():
         alone = min(_UNLIKE.get(code, 0), len(found) - 1)
-        runs += [*([each] for each in found[:alone]), found[alone:]]
+        # Only cases with the same remedy can share a sentence.
+        rest: defaultdict[str, list[Observation]] = defaultdict(list)
+        for each in found[alone:]:
+            rest[each.remedy if code == "route" else ""].append(each)
+        runs += [*([each] for each in found[:alone]), *rest.values()]
     for first, *others in runs:
         more = f" (and {len(others):,} more)" if others else ""
         subject = f"{first.subject:.{_SUBJECT_CHARS}}{more}"

@@ -8,6 +8,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import ParamSpec, TypeVar
 
@@ -61,8 +62,15 @@ from ssgovern.cli.output import (
 from ssgovern.cli.services.drain import (
     show_subscribers,
 )
-from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    NotFoundError,
+    PermissionDeniedError,
+    SsGovernError,
+)
 from ssgovern.sdk.client.operating.applications import applications_of
+from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.documents import audience_to_wire
 from ssgovern.sdk.configuration.drafts import about_item
@@ -134,7 +142,7 @@ def audience_options(function: Callable[P, T]) -> Callable[P, T]:
                 "names",
                 multiple=True,
                 metavar="NAME",
-                help="Only hosts or clients with this name.",
+                help="Only programs with this host or name, as `config followers` shows it.",
             ),
             click.option(
                 "--to-zone",
@@ -246,6 +254,7 @@ async def publish(
     text = read_text(file, encoding)
     async with connected(target) as registry:
         before = await _present(registry, target, name)
+        names = await _with_guessed(registry, target, name, names)
         group, audience = target.group_name, audience_of(names, zones, audience_labels, percent)
         try:
             if strict or dry_run:
@@ -298,10 +307,28 @@ async def publish(
 async def followers(target: Target, name: str) -> int:
     """Show which programs follow an item, and the version that each uses or rejected."""
     async with connected(target) as registry:
-        items = registry.capability("config")
-        found = await applications_of(registry, items.topic(items.key(name, target.group_name)))
+        found = await _followers(registry, target, name)
     warn_of_nacos_names(target)
     return show_subscribers(target, "item", name, found)
+
+
+async def _followers(registry: Registry, target: Target, name: str) -> ServiceSubscribers:
+    items = registry.capability("config")
+    return await applications_of(registry, items.topic(items.key(name, target.group_name)))
+
+
+async def _with_guessed(
+    registry: Registry, target: Target, item: str, names: tuple[str, ...]
+) -> tuple[str, ...]:
+    """Add the addresses of the followers that have one of some names only by their address."""
+    addresses: list[str] = []
+    # Publishing needs no right to list the followers.
+    with suppress(PermissionDeniedError):
+        for each in (await _followers(registry, target, item)).subscribers if names else ():
+            shown = each.service, each.client_name, f"{each.client_name}?"
+            if each.is_name_guessed and not {*names}.isdisjoint(shown):
+                addresses.append(each.address)
+    return tuple(dict.fromkeys((*names, *addresses)))
 
 
 @config.command()
@@ -320,6 +347,7 @@ async def promote(
 ) -> int:
     """Publish the trial version to all programs, or to a different audience."""
     async with connected(target) as registry:
+        names = await _with_guessed(registry, target, name, names)
         version = await registry.configuration.promote(
             name,
             group=target.group_name,

@@ -7,6 +7,7 @@ read the version, so these are looked up among the item's followers afterwards.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from contextlib import suppress
 from dataclasses import replace
 
@@ -23,7 +24,7 @@ from ssgovern.cli.services.drain import (
 )
 from ssgovern.errors import DeadlineExceededError, NotFoundError, UnavailableError
 from ssgovern.sdk.client.operating.delivery import ANSWER_S, OnDelivery
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
+from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery, Subscriber
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.values import ConfigVersion
@@ -44,7 +45,7 @@ wait_option = click.option(
     type=click.FloatRange(min=0.0),
     metavar="SECONDS",
     help="Wait until it is approved, if it must be, and every program uses it. Exit code 1 if it"
-    " is refused or rejected, or on timeout.",
+    " is refused or rejected, if a trial reaches no program, or on timeout.",
 )
 
 
@@ -89,14 +90,19 @@ async def finish_wait(
     loop, group = asyncio.get_running_loop(), target.group_name
     if not version.version:
         deadline_s = loop.time() + wait_s
-        await wait_for_approval(registry.configuration, name, group, version.proposal, deadline_s)
+        items = registry.configuration
+        version = await wait_for_approval(items, name, group, version.proposal, deadline_s)
         wait_s = max(deadline_s - loop.time(), ANSWER_S)
     on_progress = None if target.json else print_unconfirmed
-    delivery = await wait_for_programs(registry, name, group, wait_s, on_progress)
+    delivery = await wait_for_programs(registry, name, group, wait_s, on_progress, version)
     if not delivery.complete:
         click.echo(f"Not every program has it: {missing(delivery)}.", err=True)
         return EXIT_FAILED
     warn_of_dead_nodes(registry)
+    if not delivery.subscribers and version.audience is not None:
+        command = f"ss-govern config followers {visible(name)}{target.place}"
+        click.echo(f"{unreached(version)}. `{command}` lists their names.", err=True)
+        return EXIT_FAILED
     if not delivery.subscribers:
         click.echo(
             f"warning: no running program follows {name} in {target.namespace}/{group}: check"
@@ -110,23 +116,46 @@ async def finish_wait(
     return EXIT_OK
 
 
+def users_of(version: ConfigVersion | None, followers: Iterable[Subscriber]) -> list[Subscriber]:
+    """Return the programs that a version is for. Of a trial, only those that report it are."""
+    programs = [each for each in followers if each.client_name != NODE_CLIENT_NAME]
+    if version is None or version.audience is None:
+        return programs
+    return [each for each in programs if each.version == version.version]
+
+
+def unreached(trial: ConfigVersion) -> str:
+    """Say that a trial has reached no program."""
+    return f"No running program has version {trial.version}, so nothing has tried it"
+
+
 async def wait_for_programs(
-    registry: Registry, name: str, group: str, wait_s: float, on_progress: OnDelivery | None = None
+    registry: Registry,
+    name: str,
+    group: str,
+    wait_s: float,
+    on_progress: OnDelivery | None = None,
+    version: ConfigVersion | None = None,
 ) -> Delivery:
     """Return how far an item has arrived after at most `wait_s`, counting only programs.
 
-    Print the programs' warnings about it.
+    If it is complete, only the programs that `version` is for count. Print their warnings.
     """
     loop, items = asyncio.get_running_loop(), registry.configuration
     deadline_s = loop.time() + wait_s
     delivery = await items.wait_applied(name, group=group, timeout=wait_s, on_progress=on_progress)
     if not delivery.complete:
+        # The delivery has counted the nodes in place of their ports' clients.
+        with suppress(UnavailableError, DeadlineExceededError):
+            found = await items.followers(name, group=group, timeout=ANSWER_S)
+            least = delivery.lacking_total + delivery.rejected_total
+            return replace(delivery, subscribers=max(len(users_of(None, found.subscribers)), least))
         return delivery
     progress_s = loop.time() + _PROGRESS_S
     while True:
         left_s = deadline_s - loop.time()
         found = await items.followers(name, group=group, timeout=max(left_s, ANSWER_S))
-        programs = [each for each in found.subscribers if each.client_name != NODE_CLIENT_NAME]
+        programs = users_of(None, found.subscribers)
         lacking = tuple(each for each in programs if each.says and each.connected and each.behind_s)
         delivery = replace(
             delivery,
@@ -150,6 +179,7 @@ async def wait_for_programs(
             lacking = tuple(each for each in lacking if not each.rejection)
             return replace(
                 delivery,
+                subscribers=len(users_of(version if delivery.complete else None, programs)),
                 lacking=lacking,
                 lacking_total=len(lacking),
                 rejected=rejected,

@@ -11,7 +11,12 @@ from typing import ParamSpec, TypeVar
 import click
 
 from ssgovern.capabilities.configuration.commands.output import audience_text
-from ssgovern.capabilities.configuration.commands.waiting import NotApprovedError, wait_for_approval
+from ssgovern.capabilities.configuration.commands.waiting import (
+    NotApprovedError,
+    unreached,
+    users_of,
+    wait_for_approval,
+)
 from ssgovern.capabilities.configuration.commands.warnings import (
     print_review,
 )
@@ -31,7 +36,6 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.cli.services.drain import missing, print_warnings, warn_of_dead_nodes
-from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import RuleDocument
@@ -144,9 +148,13 @@ async def finish(
                 )
             elif name not in also:
                 following = await store.following(name)
+                version = next(each.version for each in changes if each.name == name)
+                programs = users_of(version, following)
+                if version and version.audience is not None and not programs:
+                    failures[name] = unreached(version)
+                    continue
                 received += 1
                 if not target.json and received <= LISTED_MAX:
-                    programs = [e for e in following if e.client_name != NODE_CLIENT_NAME]
                     clients = counted(len(programs), "client")
                     click.echo(f"{visible(name.title)}: received by {clients}")
                 print_warnings(name.title, following)

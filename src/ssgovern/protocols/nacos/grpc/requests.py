@@ -295,7 +295,8 @@ class GrpcRequests:
         session, caller, body = request
         key, items = self._item(body).key, self._parts.items
         session.attention.on_read(key, self._loop.time())
-        if (cached := items.cached.peek(caller, key, session.client.identity)) is None:
+        identity = items.followers.identity_for(session.client, key)
+        if (cached := items.cached.peek(caller, key, identity)) is None:
             return partial(self._fetch, session, caller, key)
         item, version = cached
         items.followers.on_received(session.client, key, version)
@@ -306,8 +307,9 @@ class GrpcRequests:
         return members
 
     async def _fetch(self, session: NacosSession, caller: Caller, key: ServiceKey) -> bytes:
+        identity = self._parts.items.followers.identity_for(session.client, key)
         try:
-            version, _ = await self._parts.items.used(caller, key, session.client.identity)
+            version, _ = await self._parts.items.used(caller, key, identity)
         except NotFoundError:
             # The Python client does not listen again after it has read a deletion.
             self._parts.items.followers.on_received(session.client, key, None)

@@ -49,7 +49,7 @@ async def read(call: NacosCall) -> Response:
         return await browsing.details(call)
     if call.version == 1 and fields.flag("beta", default=False):
         return await browsing.beta(call)
-    identity = identity_of(call.caller.address)
+    identity = call.parts.items.followers.identity_for(_client_of(call), call.item().key)
     try:
         version, content = await call.parts.items.used(call.caller, call.item().key, identity)
     except NotFoundError as error:
@@ -110,6 +110,21 @@ async def delete(call: NacosCall) -> Response:
         return call.json(value=True)
     await items.abandon_trial(call.caller, key)
     return call._replace(version=1).json({"code": 200, "message": "stop beta ok", "data": True})
+
+
+async def stop_beta(call: NacosCall) -> Response:
+    """End an item's trial, if it has one."""
+    await call.parts.items.abandon_trial(call.caller, call.item().key)
+    return call.json(value=True)
+
+
+async def listeners(call: NacosCall) -> Response:
+    """Return the MD5 that the Nacos clients at each address have of an item, on all nodes."""
+    md5s = await call.parts.items.listeners(call.caller, call.item().key)
+    if call.version == 1:
+        # The misspelling is Nacos's.
+        return call.json({"collectStatus": 200, "lisentersGroupkeyStatus": md5s})
+    return call.json({"queryType": "config", "listenersStatus": md5s})
 
 
 # --- long polling -------------------------------------------------------------------------

@@ -86,6 +86,7 @@ ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
     ("POST", "v1/cs/configs", configs.publish),
     ("DELETE", "v1/cs/configs", configs.delete),
     ("POST", "v1/cs/configs/listener", configs.listen),
+    ("GET", "v1/cs/configs/listener", configs.listeners),
     ("GET", "v1/cs/history", browsing.history),
     ("GET", "v1/cs/history/previous", browsing.previous),
     ("GET", "v1/cs/history/configs", browsing.names),
@@ -105,11 +106,17 @@ ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
     ("GET", "v3/admin/cs/config", browsing.details),
     ("GET", "v3/admin/cs/config/list", browsing.search),
     ("GET", "v3/admin/cs/config/beta", browsing.beta),
+    ("DELETE", "v3/admin/cs/config/beta", configs.stop_beta),
+    ("GET", "v3/admin/cs/config/listener", configs.listeners),
     ("GET", "v3/admin/cs/history", browsing.history),
     ("GET", "v3/admin/cs/history/list", browsing.history),
     ("GET", "v3/admin/cs/history/previous", browsing.previous),
     ("GET", "v3/admin/cs/history/configs", browsing.names),
+    ("POST", "v3/admin/ns/instance", services.register),
+    ("DELETE", "v3/admin/ns/instance", services.deregister),
     ("PUT", "v3/admin/ns/instance", services.update),
+    ("PUT", "v3/admin/ns/instance/partial", services.update),
+    ("PUT DELETE", "v3/admin/ns/instance/metadata/batch", services.change_metadata),
     ("GET", "v3/admin/ns/instance", services.instance),
     ("GET", "v3/admin/ns/instance/list", services.all_instances),
     ("GET", "v3/admin/ns/service", catalogue.service),
@@ -129,6 +136,9 @@ CONSOLE_ROUTES: tuple[tuple[str, str, NacosHandler], ...] = (
     ("GET", "v3/console/cs/config/list", browsing.search),
     ("POST", "v3/console/cs/config", configs.publish),
     ("DELETE", "v3/console/cs/config", configs.delete),
+    ("GET", "v3/console/cs/config/beta", browsing.beta),
+    ("DELETE", "v3/console/cs/config/beta", configs.stop_beta),
+    ("GET", "v3/console/cs/config/listener", configs.listeners),
 )
 """Nacos 3's console serves these without the prefix `/nacos`.
 
@@ -140,6 +150,7 @@ _OF_USERS = (
 )
 _LOG_IN = ("v1/auth/login", "v1/auth/users/login", "v3/auth/user/login")
 _SERVER_ERROR = 30000, "server error"
+_UNSERVED = "ss-govern does not serve this route"
 _CODES = {
     HTTPStatus.BAD_REQUEST: (20002, "parameter validate error"),
     HTTPStatus.FORBIDDEN: (10001, "access denied"),
@@ -166,8 +177,9 @@ def dialect_of(parts: NacosParts, config: ServerConfig) -> Dialect:
     router.add("GET", "/nacos/actuator/health", partial(_health, parts))
     router.add("GET", "/nacos/v1/console/health/liveness", _liveness)
     router.add("GET", "/nacos/v1/console/health/readiness", partial(_readiness, parts))
-    router.add("GET", "/nacos/v2/console/health/liveness", _liveness_v2)
-    router.add("GET", "/nacos/v2/console/health/readiness", partial(_readiness_v2, parts))
+    for path in ("/nacos/v2/console/health", "/nacos/v3/admin/core/state", "/v3/console/health"):
+        router.add("GET", f"{path}/liveness", _liveness_v2)
+        router.add("GET", f"{path}/readiness", partial(_readiness_v2, parts))
     if config.http.port or config.http.public_url:
         for path in ("/nacos", "/nacos/index.html"):
             router.add("GET HEAD", path, partial(_console, config))
@@ -186,7 +198,8 @@ async def _console(config: ServerConfig, request: Request) -> Response:
 
 
 def _is_poll(request: Request) -> bool:
-    return request.raw_path.endswith(("/configs/listener", "/instance/beat"))
+    polls = "/configs/listener", "/instance/beat"
+    return request.method != "GET" and request.raw_path.endswith(polls)
 
 
 def _body_bytes_max(method: str, path: str) -> int:
@@ -326,12 +339,14 @@ def _rejection(request: Request, status: int, error: SsGovernError | None) -> Re
     elif status == HTTPStatus.MISDIRECTED_REQUEST or status > HTTPStatus.SERVICE_UNAVAILABLE:
         # Answer 503, because clients try their next server only after 500, 502 or 503.
         status = HTTPStatus.SERVICE_UNAVAILABLE
-    detail = "ss-govern does not serve this route" if error is None else error.message
+    detail = _UNSERVED if error is None else error.message
     if "/v2/" not in request.raw_path and "/v3/" not in request.raw_path:
         return text_response(detail, status)
     code, message = _CODES.get(HTTPStatus(status), _SERVER_ERROR)
     fields = {} if error is None else error.fields
-    if "missing" in fields:
+    if error is None:
+        code, message = NO_RESOURCE, _UNSERVED
+    elif "missing" in fields:
         code, message = 10000, "parameter missing"
     elif code == NO_RESOURCE and "instance_id" in fields:
         code, message = NO_INSTANCE, "instance not found"
