@@ -29,7 +29,7 @@ AREAS = {
     "spring": "spring|starter_model|poll|call_vectors|stock_",
     "rules": "rule|calls|governor|asgi|hooks|shared_limits|keep_alive|company_faults",
     "gateway": "gateway|proxy_(command|reporting|steering|xds)|proxied|test_compiled|envoy",
-    "rollouts": "rollout",
+    "rollouts": "rollout|mixed_c",
     "transactions": "transactions|barrier|bank|seata",
     "telemetry": "telemetry|collector|alarms|reporter|metric|logs|prometheus|skywalking"
     "|victorialogs|notices|system_changes",

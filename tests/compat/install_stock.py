@@ -23,6 +23,8 @@ _SPRING = {
     "boot2": (f"-Palibaba,nacos {_BOOT_2}", "common dubbo"),
     "starter": (f"-Palibaba,starter {_BOOT_3} -Dstarter={_STARTER}", "common dubbo"),
     "chain": (f"-Palibaba,starter {_BOOT_3} -Dstarter={_STARTER}", "chain"),
+    "mixed-nacos": (f"-Palibaba,nacos {_BOOT_3}", "mixed"),
+    "mixed-starter": (f"-Palibaba,starter {_BOOT_3} -Dstarter={_STARTER}", "mixed"),
     "full2": (f"-Pstarter {_BOOT_2} -Dstarter={_STARTER}", "common guarded"),
     "full3": (f"-Pstarter {_BOOT_3} -Dstarter={_STARTER}", "common guarded"),
     "full4": (f"-Pstarter {_BOOT_4} -Dstarter={_STARTER}", "common guarded"),

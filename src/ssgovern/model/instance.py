@@ -6,9 +6,11 @@ Three independent fields describe its state. The instance reports `status`, the 
 
 from __future__ import annotations
 
+import json
 import math
 import re
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import IntEnum
 from types import MappingProxyType
@@ -154,6 +156,15 @@ DUBBO_PREFIXES = ("providers:", "consumers:")
 def is_of_dubbo(metadata: Mapping[str, str]) -> bool:
     """Whether metadata is that of a Dubbo application's instance."""
     return any(key.startswith("dubbo.") for key in metadata)
+
+
+def dubbo_ports(port: int, metadata: Mapping[str, str]) -> list[int]:
+    """Return the ports of all protocols of a Dubbo application's instance."""
+    ports: list[object] = [port]
+    # Any client can write this metadata, so a malformed value must not raise.
+    with suppress(ValueError, TypeError, KeyError, RecursionError):
+        ports += [each["port"] for each in json.loads(metadata.get("dubbo.endpoints", ""))]
+    return sorted({each for each in ports if isinstance(each, int)})
 
 
 def application_of(service: str, metadata: Mapping[str, str]) -> str:

@@ -100,7 +100,7 @@ def test_spring_cloud_and_dubbo_in_one_process_are_one_instance(
     place.registry.configuration.publish(f"com.shop.{service}", service, group="mapping")
     place.read_at_nacos(f"shop@@{service}")
     said = place.run(f"rollout start {service} --to v2 -g shop")
-    assert ("Dubbo consumers (port nacos) follow the steps" in said) == bool(version), said
+    assert "Dubbo consumers (port nacos) follow the steps" in said
     rollout = place.rollout(service, "shop")
     assert (rollout["old_instances"], rollout["old_versions"]) == (1, ["v1"])
 

@@ -27,6 +27,7 @@ from obeying import (
     Render,
     RenderWithFailingReload,
     Run,
+    Sdk,
     StarterPoll,
     Xds,
     approved,
@@ -393,6 +394,23 @@ def test_programs_use_a_published_item_or_rule(kinds: Kinds, interface: str) -> 
             await subject.restart()
             await judge(Claim(False, ""), programs, is_obeyed, "after a restart")
             assert {await each.value() for each in subject.having("value")} <= {1}
+
+    with_site(body)
+
+
+@pytest.mark.parametrize("kinds", [pytest.param([Sdk], id="sdk"), *_COLUMNS[1:]])
+def test_a_side_that_selects_nobody_loses_no_call_and_is_named(kinds: Kinds) -> None:
+    """Its calls go to any instance. Dubbo's cells are in `test_mixed_claims.py`."""
+    sides = "{to: {pool: none}, weight: 9}, {to: {pool: gold}, weight: 1}"
+    text = f"{{kind: route, service: orders, rules: [{{split: [{sides}]}}]}}"
+
+    async def body(site: Site) -> None:
+        async with followed(site, kinds) as subject:
+            await site.command("update orders a --meta pool=gold --wait 60")
+            claim = await site.command(f"rules apply {site.file('r.yaml', text)} --wait 60")
+            assert claim.is_confirmed, claim
+            assert "selects no running instance by pool=none" in claim.text
+            await subject.until_share(0.35, 0.75)
 
     with_site(body)
 

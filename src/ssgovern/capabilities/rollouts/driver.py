@@ -8,7 +8,7 @@ undo its successor's change.
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 from typing import NamedTuple, assert_never
 
@@ -21,7 +21,7 @@ from ssgovern.capabilities.rollouts.round_reader import RoundReader
 from ssgovern.capabilities.rollouts.states import machine, steering
 from ssgovern.capabilities.rollouts.states.round import Effect, Publish, Round
 from ssgovern.errors import NotFoundError, RevisionConflictError, SsGovernError
-from ssgovern.model import Instance, ServiceKey
+from ssgovern.model import ServiceKey
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
@@ -37,7 +37,6 @@ class _Rest(NamedTuple):
     revision: int
     key: ServiceKey
     has_takeover: bool
-    instances: Sequence[Instance]
     since_ms: int
 
 
@@ -87,9 +86,7 @@ class RolloutDriver:
             return False
         if 0 <= self._wall_ms() - rest.since_ms < limits.ROLLOUT_REST_MS:
             registry = await self._cluster.registry(rest.key.namespace)
-            if await self._reader.is_unchanged(
-                registry, rest.key, rest.has_takeover, rest.instances
-            ):
+            if await self._reader.is_unchanged(registry, rest.key, rest.has_takeover):
                 self._rest = rest
         return self._rest is not None
 
@@ -124,7 +121,7 @@ class RolloutDriver:
                 case Effect.COMPACT:
                     await self._ledger.compact(rollout.key)
                 case Effect.REST:
-                    watched = rollout.key, bool(rollout.marks.takeover), read.instances
+                    watched = rollout.key, bool(rollout.marks.takeover)
                     self._rest = _Rest(revision, *watched, self._wall_ms())
                 case _:
                     assert_never(effect)
@@ -183,7 +180,7 @@ class RolloutDriver:
             weight=mark.weight,
             mark_kept_ms=0,
         )
-        key = self._reader.dubbo.places.get(mark.instance.id, rollout.key)
+        key = self._reader.ports.places.get(mark.instance.id, rollout.key)
         request = native_pb2.UpdateRequest(
             service=key_to_wire(key),
             instance_id=mark.instance.id,

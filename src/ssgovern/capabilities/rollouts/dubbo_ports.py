@@ -1,59 +1,69 @@
-"""Finds the instances with which a service's processes have registered Dubbo in other groups.
+"""Reads a service's instances with the Dubbo ports of its processes, in whichever group.
 
-Dubbo cannot express the rule that keeps calls from a version that has lost, so a rollout must
-disable these instances as well. Invariant: a namesake's instance is never among them.
+A rollout steers both ports of a process, so a Dubbo port gets the version and the lane of its HTTP
+port. Invariant: a namesake's instance is never among them.
 """
 
 from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import NamedTuple
 
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.preflight import labelled_instances
+from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rules.enforcement.status import named
+from ssgovern.capabilities.rules.java.providers import providers_among
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance, ServiceKey
+from ssgovern.model.instance import is_of_dubbo, version_of
 from ssgovern.sdk.client.operating.namesakes import GroupPresence, is_one_service
 from ssgovern.sdk.client.registry import Registry
 
 _logger = logging.getLogger("ssgovern.rollouts")
 
 
-class DubboPorts:
-    """The instances of one service's name in other groups. All its state is soft."""
+class ServicePorts(NamedTuple):
+    """The instances of a service, with the lanes and versions by which rules select them."""
+
+    instances: Sequence[Instance] = ()
+    doubtful: Sequence[Instance] = ()
+    """The Dubbo ports that may belong to processes of several versions."""
+    places: Mapping[str, ServiceKey] = {}
+    """The service of each instance in another group, by the instance's id."""
+
+    @property
+    def doubtful_named(self) -> str:
+        """The first few doubtful ports, for a message."""
+        return named([each.address for each in self.doubtful])
+
+    def with_marked(self, rollout: Rollout) -> list[Instance]:
+        """Return the instances. A marked port keeps its version, whatever its HTTP port does."""
+        marked = dict.fromkeys(rollout.marks.weights, rollout.plan.to) | {**rollout.marks.disabled}
+        return [
+            replace(each, version=marked[each.id])
+            if each.id in marked and is_of_dubbo(each.metadata) and not each.version
+            else each
+            for each in (*self.instances, *(e for e in self.doubtful if e.id in marked))
+        ]
+
+
+class PortReader:
+    """Reads one service. All its state is soft."""
 
     def __init__(self, lanes: LaneLabels) -> None:
         self._lanes = lanes
         self._keys: list[ServiceKey] = []
         self._listed_ms = -math.inf
-        self.places: dict[str, ServiceKey] = {}
-        """The service of each instance that `beside` has last returned, by the instance's id."""
 
-    async def beside(
-        self, own: Sequence[Instance], key: ServiceKey, registry: Registry, now_ms: int
-    ) -> list[Instance]:
-        """Return the other groups' instances, if they and `own` are one service."""
-        if abs(now_ms - self._listed_ms) >= limits.ROLLOUT_REST_MS:
-            self._listed_ms = now_ms
-            await self._find_groups(key, registry)
-        others = {e: await labelled_instances(e, registry, self._lanes) for e in self._keys}
-        groups = {e.group: GroupPresence.of(listed) for e, listed in {**others, key: own}.items()}
-        if not others or groups[key.group].is_dubbo_only or not is_one_service(groups):
-            self.places = {}
-            return []
-        ids = {each.id for each in own}
-        found = {
-            each.id: (each, place)
-            for place, listed in others.items()
-            for each in listed
-            if each.id not in ids
-        }
-        self.places = {id_: place for id_, (_, place) in found.items()}
-        return [each for each, _ in found.values()]
-
-    async def _find_groups(self, key: ServiceKey, registry: Registry) -> None:
+    async def maybe_find_groups(self, key: ServiceKey, registry: Registry, now_ms: int) -> None:
+        """Look for the service's name in other groups, unless that was just done."""
+        if abs(now_ms - self._listed_ms) < limits.ROLLOUT_REST_MS:
+            return
+        self._listed_ms = now_ms
         try:
             listed = await registry.services(key.service, timeout=limits.ROLLOUT_ROUND_MS / 1000)
         except SsGovernError as error:
@@ -62,3 +72,24 @@ class DubboPorts:
             self._listed_ms -= limits.ROLLOUT_REST_MS - limits.ROLLOUT_ROUTES_READ_MS
         else:
             self._keys = [e.key for e in listed if e.service == key.service and e.key != key]
+
+    async def read(self, key: ServiceKey, registry: Registry) -> ServicePorts:
+        """Read the service's own group, and the others that were found if they are one service."""
+        found = {e: await registry.get(e.service, group=e.group) for e in (*self._keys, key)}
+        groups = {place.group: GroupPresence.of(listed) for place, listed in found.items()}
+        if groups[key.group].is_dubbo_only or not is_one_service(groups):
+            found = {key: found[key]}
+        # The service's own group comes last, so it wins if an id occurs twice.
+        by_id = {each.id: (each, place) for place, listed in found.items() for each in listed}
+        labelled = [self._lanes.labelled(each) for each, _ in by_id.values()]
+        known = [replace(e, version=version_of(e)) for e in labelled if not is_of_dubbo(e.metadata)]
+        doubtful = []
+        for provider in providers_among(labelled):
+            port, version = provider.instance, provider.label("version")
+            if version is None:
+                doubtful.append(port)
+                continue
+            lane = {"lane": name} if (name := provider.label("lane")) else {}
+            known.append(replace(port, version=version, metadata={**port.metadata, **lane}))
+        places = {id_: place for id_, (_, place) in by_id.items() if place != key}
+        return ServicePorts(known, doubtful, places)

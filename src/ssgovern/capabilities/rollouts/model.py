@@ -51,6 +51,8 @@ Seconds = Annotated[int, Field(ge=0, le=7 * 86_400)]
 
 PROMOTED, ROLLED_BACK = ("retiring", "done"), ("reverting", "rolled-back")
 ALL = 100.0
+DOUBTFUL_PORTS = "doubtful-ports"
+"""The caution that names the Dubbo ports whose version is in doubt."""
 AWAITING_ROLLOUT = "ssg-rollout"
 """The label in the audience of a trial that no program receives until its rollout begins."""
 

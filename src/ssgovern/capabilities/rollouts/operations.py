@@ -88,8 +88,8 @@ class RolloutOperations:
         last = None if found is None else found.rollout
         now_ms = service.runtime.wall_ms()
         registry = await service.cluster.registry(key.namespace)
-        instances = await preflight.instances_of(key, registry, now_ms)
-        if found is not None and preflight.is_repeat(found.rollout, plan, instances):
+        ports = await preflight.ports_of(key, registry, now_ms)
+        if found is not None and preflight.is_repeat(found.rollout, plan, ports.instances):
             return found
         # A rollout that waits for a healthy instance of its winner must not keep a hotfix away.
         if last is not None and not last.is_over and last.wait.kind is not WaitKind.WINNER:
@@ -107,7 +107,7 @@ class RolloutOperations:
         if last is not None:
             marks = last.marks._replace(cohort=[], last_cohort=[], is_tidy=False)
             rollout.marks = marks._replace(takeover=last.hold)
-        is_approved = await preflight.survey(rollout, last, instances, registry, service.observer)
+        is_approved = await preflight.survey(rollout, last, ports, registry, service.observer)
         if plan.config:
             may_read = partial(self._may_read, key)
             await preflight.survey_readers(rollout, registry, service.observer, may_read)

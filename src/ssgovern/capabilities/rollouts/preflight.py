@@ -6,11 +6,11 @@ import re
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from copy import copy
-from dataclasses import replace
 from itertools import pairwise
 
-from ssgovern.capabilities.rollouts import limits
+from ssgovern.capabilities.rollouts import limits, wording
 from ssgovern.capabilities.rollouts.browsers import survey_gateways
+from ssgovern.capabilities.rollouts.dubbo_ports import PortReader, ServicePorts
 from ssgovern.capabilities.rollouts.judging.evidence import has_incoming_calls
 from ssgovern.capabilities.rollouts.judging.intervals import aligned
 from ssgovern.capabilities.rollouts.model import (
@@ -43,7 +43,7 @@ from ssgovern.errors import (
 )
 from ssgovern.input_problems import InputProblem
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, check_name
-from ssgovern.model.instance import count_processes, is_of_dubbo, version_of
+from ssgovern.model.instance import count_processes, is_of_dubbo
 from ssgovern.model.names import place_options
 from ssgovern.sdk.client.operating.namesakes import has_namesake
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
@@ -81,23 +81,16 @@ def completed(plan: RolloutPlan) -> RolloutPlan:
     return RolloutPlan.model_validate(plan.model_dump() | changed)
 
 
-async def instances_of(key: ServiceKey, registry: Registry, now_ms: int) -> list[Instance]:
-    """Return a service's instances, each with the label of its lane."""
+async def ports_of(
+    key: ServiceKey, registry: Registry, now_ms: int, *, is_own_group: bool = False
+) -> ServicePorts:
+    """Return a service's instances, each with its version and the label of its lane."""
     lanes = LaneLabels()
     await lanes.refresh(registry, now_ms / 1000)
-    return await labelled_instances(key, registry, lanes)
-
-
-async def labelled_instances(
-    key: ServiceKey, registry: Registry, lanes: LaneLabels
-) -> list[Instance]:
-    """Return a service's instances, with the lanes and versions by which rules select them."""
-    listed = await registry.get(key.service, group=key.group)
-    labelled = [replace(lanes.labelled(each), version=version_of(each)) for each in listed]
-    if all("dubbo.endpoints" in each.metadata for each in listed):
-        return labelled
-    # Without a version, the Dubbo port of a new process would be retired as an old instance.
-    return [each for each in labelled if each.version or "dubbo.endpoints" not in each.metadata]
+    reader = PortReader(lanes)
+    if not is_own_group:
+        await reader.maybe_find_groups(key, registry, now_ms)
+    return await reader.read(key, registry)
 
 
 def is_repeat(last: Rollout, plan: RolloutPlan, instances: Sequence[Instance]) -> bool:
@@ -115,7 +108,7 @@ def is_repeat(last: Rollout, plan: RolloutPlan, instances: Sequence[Instance]) -
 async def survey(
     rollout: Rollout,
     last: Rollout | None,
-    instances: Sequence[Instance],
+    ports: ServicePorts,
     registry: Registry,
     observer: Observer,
 ) -> bool:
@@ -123,19 +116,21 @@ async def survey(
 
     Returns whether a second person has already approved it.
     """
-    plan, is_approved = rollout.plan, False
+    plan, is_approved, instances = rollout.plan, False, ports.instances
     running = [each for each in steering.serving(rollout, instances) if each.enabled]
     if plan.config:
         if not running:
             raise NotFoundError(f"{rollout.service} has no healthy instance to try the item on")
-        rollout.fleet = rollout.fleet._replace(old_instances=len(running))
+        rollout.fleet = rollout.fleet._replace(old_instances=len(steering.item_readers(running)))
         is_approved = await _survey_item(rollout, registry)
     else:
         stored = await RuleStore(registry, rollout.group).stored(rollout.service)
         _survey_versions(rollout, last, instances, _take_over(rollout, stored, running))
+        if ports.doubtful and not rollout.is_alone:
+            raise RevisionConflictError(wording.doubtful_ports(ports.doubtful_named))
         is_grpc = any(each.metadata.get("protocol", "").lower() == "grpc" for each in instances)
         rollout.setup = rollout.setup._replace(is_grpc=is_grpc)
-        await _survey_callers(rollout, instances, stored, registry)
+        await _survey_callers(rollout, ports, stored, registry)
     if rollout.is_alone:
         # Only telemetry remembers a version that came without a rollout. It may be down too.
         with suppress(UnavailableError):
@@ -245,7 +240,7 @@ async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
 
 async def _survey_callers(
     rollout: Rollout,
-    instances: Sequence[Instance],
+    service: ServicePorts,
     stored: Sequence[StoredDocument],
     registry: Registry,
 ) -> None:
@@ -285,18 +280,34 @@ async def _survey_callers(
         # A busy node may not answer within the short wait.
         unconfirmed = {*subscribers.unconfirmed_ports, *delivery.unconfirmed_ports}
         ports = [f"port {each}" for each in sorted(unconfirmed)]
-        in_dubbo = [each for each in ports if each in ("port nacos", "port zookeeper")]
+        in_dubbo = await _ports_of_consumers(service, ports, registry)
         documents = [checked.document, *documents]
-        if in_dubbo and await _reaches_dubbo(rollout, instances, documents, registry):
+        if in_dubbo and await _reaches_dubbo(rollout, service.instances, documents, registry):
             rollout.caution("dubbo", ", ".join(in_dubbo))
-            # Without other callers, these are still recorded, because they confirm no change.
-            named = [*(each for each in ports if each not in in_dubbo), *named] or in_dubbo
+            own = (each for each in service.instances if each.id not in service.places)
+            if any(is_of_dubbo(each.metadata) for each in own):
+                ports = [each for each in ports if each not in in_dubbo]
+            if not (named := [*ports, *named]):
+                # They are still recorded as callers, because they confirm no change.
+                named = in_dubbo
+                rollout.caution("only-dubbo")
         else:
-            named = [*ports, *named]
+            named = [*sorted({*ports, *in_dubbo}), *named]
     if named:
         more = f" (+{len(named) - _NAMED_MAX})" if len(named) > _NAMED_MAX else ""
         detail = ", ".join(named[:_NAMED_MAX]) + more
         _warn(rollout, RolloutWarning(kind="callers", detail=detail))
+
+
+async def _ports_of_consumers(
+    service: ServicePorts, own: Sequence[str], registry: Registry
+) -> list[str]:
+    """Return the ports through which Dubbo's consumers may follow a service, in any group."""
+    ports = {*own}
+    for key in sorted({*service.places.values()}):
+        found = await registry.subscribers(key.service, group=key.group)
+        ports |= {f"port {each}" for each in found.unconfirmed_ports}
+    return sorted(ports & {"port nacos", "port zookeeper"})
 
 
 async def _reaches_dubbo(

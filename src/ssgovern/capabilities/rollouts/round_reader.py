@@ -5,12 +5,12 @@ It changes no rollout, and its own state is soft.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from contextlib import suppress
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.count_reader import turn_of
-from ssgovern.capabilities.rollouts.dubbo_ports import DubboPorts
+from ssgovern.capabilities.rollouts.dubbo_ports import PortReader, ServicePorts
 from ssgovern.capabilities.rollouts.judging import baseline, caller_blame
 from ssgovern.capabilities.rollouts.judging.callers import CallerInterval
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
@@ -19,7 +19,6 @@ from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
 from ssgovern.capabilities.rollouts.model import ALL, Cause, Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time
-from ssgovern.capabilities.rollouts.preflight import labelled_instances
 from ssgovern.capabilities.rollouts.process_reader import ProcessReader
 from ssgovern.capabilities.rollouts.readers import ReaderWatch
 from ssgovern.capabilities.rollouts.states import machine, steering
@@ -28,7 +27,7 @@ from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.store import ListedDocument, RuleStore, StoredDocument
 from ssgovern.errors import NotFoundError, SsGovernError
-from ssgovern.model import Instance, ServiceKey
+from ssgovern.model import ServiceKey
 from ssgovern.model.instance import count_processes
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME, Delivery
 from ssgovern.sdk.client.registry import Registry
@@ -43,7 +42,9 @@ class RoundReader:
     def __init__(self, observer: Observer, wall_ms: Callable[[], int]) -> None:
         self._observer, self._wall_ms = observer, wall_ms
         self._lanes, self._roster = LaneLabels(), Roster()
-        self.dubbo = DubboPorts(self._lanes)
+        self._ports = PortReader(self._lanes)
+        self.ports = ServicePorts()
+        """The service's instances, as the last round has read them."""
         self._doubtful: Wait | None = None
         self._history: list[Interval] = []
         self._asked_ms = self._sighted_ms = 0
@@ -59,18 +60,16 @@ class RoundReader:
         """Free the samples of the processes, which a decided rollout no longer needs."""
         self._processes.clear()
 
-    async def is_unchanged(
-        self, registry: Registry, key: ServiceKey, has_takeover: bool, instances: Sequence[Instance]
-    ) -> bool:
-        """Whether the service still has these instances, and its team the same routes."""
+    async def is_unchanged(self, registry: Registry, key: ServiceKey, has_takeover: bool) -> bool:
+        """Whether the service still has the same instances, and its team the same routes."""
         is_due = abs(self._wall_ms() - self._listed_ms) >= limits.ROLLOUT_ROUTES_READ_MS
         if has_takeover and is_due and await self._read_routes(registry, key):
             return False
-        return await self._instances(registry, key) == instances
+        return await self._read_ports(registry, key) == self.ports
 
-    async def _instances(self, registry: Registry, key: ServiceKey) -> list[Instance]:
-        own = await labelled_instances(key, registry, self._lanes)
-        return own + await self.dubbo.beside(own, key, registry, self._wall_ms())
+    async def _read_ports(self, registry: Registry, key: ServiceKey) -> ServicePorts:
+        await self._ports.maybe_find_groups(key, registry, self._wall_ms())
+        return await self._ports.read(key, registry)
 
     async def read(self, registry: Registry, rollout: Rollout) -> RoundInput:
         """Read the instances and the items that a rollout steers."""
@@ -85,14 +84,15 @@ class RoundReader:
             return ItemVersions(present, trial or present)
 
         await self._lanes.refresh(registry, self._wall_ms() / 1000)
-        instances = await self._instances(registry, rollout.key)
+        self.ports = await self._read_ports(registry, rollout.key)
+        instances = self.ports.with_marked(rollout)
         self._roster.update(instances)
         route = await read(DocumentName.of_rollout(rollout.service).item)
         is_trying = rollout.plan.config and not rollout.only_keeps_out
         config = await read(rollout.plan.config) if is_trying else ItemVersions()
         if rollout.marks.takeover:
             await self._read_routes(registry, rollout.key)
-        return RoundInput(instances, route, config, self._routes)
+        return RoundInput(instances, route, config, self._routes, self.ports.doubtful_named)
 
     async def _read_routes(self, registry: Registry, key: ServiceKey) -> bool:
         """Read the team's route documents if they have changed, and return whether they have."""

@@ -149,6 +149,10 @@ class WaitKind(Enum):
         "请用 OpenTelemetry 发送 span，或用 `ss-govern run --version` 启动它以上报其输出。"
         "要不经评判继续，请执行 `ss-govern rollout promote`",
     )
+    PROVIDERS = Text(
+        "the step waits until the versions of these Dubbo ports are known: {detail}",
+        "这一步会等到能够确定这些 Dubbo 端口的版本：{detail}",
+    )
     ALARM_PENDING = Text(
         "the alarm {detail} is pending, so the step waits until it fires or is ok",
         "告警 {detail} 的条件已满足，这一步会等到它触发或恢复正常",

@@ -12,6 +12,7 @@ from ssgovern.capabilities.rollouts.judging.signals import COUNTED, FINDINGS
 from ssgovern.capabilities.rollouts.judging.tally import CallSummary
 from ssgovern.capabilities.rollouts.model import (
     ALL,
+    DOUBTFUL_PORTS,
     PROMOTED,
     Cause,
     CriticalAlarm,
@@ -184,6 +185,12 @@ _MIXED_PAGE = Text(
     "如果是这样，页面可能取到另一个版本的脚本：请使用 `--sticky`，"
     "参见 docs/zh/guides/gateway/web-sites.md。如果它只是 API，可用 `--no-cookie` 消除此警告",
 )
+_DOUBTFUL_PORTS = Text(
+    "these Dubbo ports have no version, and may belong to several, so they can be neither steered "
+    "nor kept out: {detail}. Start their processes with DUBBO_LABELS=application.version=VERSION",
+    "这些 Dubbo 端口没有版本，且可能属于多个版本，因此既无法为其分流，也无法将其拦下：{detail}。"
+    "请用 DUBBO_LABELS=application.version=VERSION 启动它们的进程",
+)
 _WARNINGS = {
     "callers": Text(
         "these callers ignore the steps' percentages, and call a new instance as soon as it is "
@@ -192,10 +199,18 @@ _WARNINGS = {
         "对于遵守权重的调用方（如 Dubbo），请使用 --by weights",
     ),
     "dubbo": Text(
-        "Dubbo consumers ({detail}) follow the steps if they run Dubbo 3.3 or later and each "
-        "provider's application.version is its version. For older consumers, use --by weights",
-        "Dubbo 消费者（{detail}）只有在使用 Dubbo 3.3 或更高版本、且各提供者的 "
-        "application.version 就是其版本时才遵守各步骤。对于更早的消费者，请使用 --by weights",
+        "Dubbo consumers ({detail}) follow the steps if they run Dubbo 3.3 or later. "
+        "Older consumers ignore them, and so does Feign with Nacos's client. "
+        "For older consumers, use --by weights",
+        "Dubbo 消费者（{detail}）只有在使用 Dubbo 3.3 或更高版本时才遵守各步骤。"
+        "更早的消费者以及使用 Nacos 客户端的 Feign 不遵守。对于更早的消费者，请使用 --by weights",
+    ),
+    DOUBTFUL_PORTS: _DOUBTFUL_PORTS,
+    "no-provider": Text(
+        "no Dubbo provider has the version {new}, so Dubbo's calls do not follow the steps. "
+        "If {new} serves Dubbo, start it with DUBBO_LABELS=application.version={new}",
+        "没有版本为 {new} 的 Dubbo 提供者，因此 Dubbo 调用不会跟随各步骤。"
+        "如果 {new} 提供 Dubbo 服务，请用 DUBBO_LABELS=application.version={new} 启动它",
     ),
     "weights": Text(
         "these callers follow the steps only if they balance by weight: {detail}",
@@ -426,7 +441,7 @@ def warnings(rollout: Rollout, language: Language = "en") -> list[str]:
     """Word what limits a rollout, until its verdict."""
     found: dict[str, str] = {each.kind: each.detail for each in rollout.setup.warnings}
     found |= rollout.report.cautions
-    if "dubbo" in found and found["dubbo"] == found.get("callers"):
+    if "only-dubbo" in found:
         del found["callers"]
     if rollout.plan.by == "weights" and "callers" in found:
         found["weights"] = found.pop("callers")
@@ -443,7 +458,15 @@ def kept_out(rollout: Rollout, language: Language = "en") -> str:
     if not (out := rollout.marks.kept_out):
         return ""
     command = command_line(rollout.key, "rollout admit", rollout.service, out[-1])
-    return _KEPT_OUT.of(language).format(names=", ".join(reversed(out)), command=command)
+    promise = _KEPT_OUT.of(language).format(names=", ".join(reversed(out)), command=command)
+    if ports := rollout.report.cautions.get(DOUBTFUL_PORTS):
+        return SEMICOLON.of(language).join((doubtful_ports(ports, language), promise))
+    return promise
+
+
+def doubtful_ports(ports: str, language: Language = "en") -> str:
+    """Say that the versions of some Dubbo ports are in doubt, and how to state them."""
+    return _DOUBTFUL_PORTS.of(language).format(detail=ports)
 
 
 def hold(rollout: Rollout, language: Language = "en") -> str:

@@ -189,7 +189,7 @@ def test_a_limit_for_a_name_that_another_group_lacks_is_not_idle() -> None:
 )
 def test_a_rule_for_dubbo_on_the_nacos_port_names_its_release(rule: str, release: str) -> None:
     """Regression: these consumers do not register, so nothing warned that old ones ignore it."""
-    provider = replace(A, metadata={"dubbo.endpoints": "[]"})
+    provider = replace(A, metadata={"dubbo.endpoints": "[]", "application.version": "v1"})
     consumer = client("web", port="nacos")
     [found] = status("route", rule, instances=[provider], subscribers=[consumer]).shortfalls
     assert (found.cause, found.detail) == ("dubbo-release" if release else "dubbo", release)

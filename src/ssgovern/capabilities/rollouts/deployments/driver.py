@@ -22,7 +22,7 @@ from ssgovern.capabilities.rollouts.judging.intervals import aligned
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.model import ROLLED_BACK, Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time
-from ssgovern.capabilities.rollouts.preflight import instances_of
+from ssgovern.capabilities.rollouts.preflight import ports_of
 from ssgovern.capabilities.rollouts.process_reader import ProcessReader
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
@@ -156,7 +156,9 @@ class DeploymentDriver:
             # A later rollout has replaced the plan, which had the signals to ignore.
             deployment.may_change = False
             return
-        instances = await instances_of(key, await self._cluster.registry(key.namespace), now_ms)
+        registry = await self._cluster.registry(key.namespace)
+        ports = await ports_of(key, registry, now_ms, is_own_group=True)
+        instances = ports.instances
         roster, until_ms = Roster(), min(now_ms, opened_ms + limits.DEPLOYMENT_OPEN_MS)
         roster.update(instances)
         try:

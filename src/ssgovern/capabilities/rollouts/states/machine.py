@@ -22,7 +22,7 @@ from ssgovern.capabilities.rollouts.judging.gates import (
     lacks_readers,
 )
 from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
-from ssgovern.capabilities.rollouts.model import ALL, Cause, Decided, Rollout
+from ssgovern.capabilities.rollouts.model import ALL, DOUBTFUL_PORTS, Cause, Decided, Rollout
 from ssgovern.capabilities.rollouts.states import in_place
 from ssgovern.capabilities.rollouts.states.table import Transition
 from ssgovern.capabilities.rollouts.states.transitions import (
@@ -242,6 +242,8 @@ def _promote(rollout: Rollout, now_ms: int, by: str, *, to_the_end: bool) -> Non
 
 def _proceed(rollout: Rollout, seen: Seen) -> None:
     now_ms, step = seen.now_ms, rollout.plan.steps[rollout.step]
+    is_judged = step != ALL or rollout.plan.watch_s
+    doubtful = rollout.report.cautions.get(DOUBTFUL_PORTS)
     if rollout.state in ("starting", "shifting") and seen.behind is not None:
         rollout.wait = seen.behind
     elif rollout.state == "starting":
@@ -255,7 +257,9 @@ def _proceed(rollout: Rollout, seen: Seen) -> None:
         await_instances(rollout, now_ms)
     elif rollout.state == "held":
         return
-    elif seen.blind and not (step == ALL and not rollout.plan.watch_s):
+    elif doubtful and rollout.plan.to and is_judged:
+        rollout.wait = Wait(WaitKind.PROVIDERS, doubtful)
+    elif seen.blind and is_judged:
         rollout.wait = Wait(WaitKind.COUNTS, seen.blind)
     elif rollout.holding_alarms and not _is_retry(rollout):
         rollout.wait = Wait(WaitKind.CRITICAL)

@@ -12,10 +12,11 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.rollouts.judging import evidence
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.model import DOUBTFUL_PORTS, Rollout
 from ssgovern.capabilities.rollouts.states import machine, steering, takeover
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR, StoredDocument
 from ssgovern.model import Instance
+from ssgovern.model.instance import is_of_dubbo
 from ssgovern.sdk.configuration.documents import audience_to_wire
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
@@ -38,6 +39,8 @@ class RoundInput(NamedTuple):
     config: ItemVersions = ItemVersions()
     """The item that is rolled out."""
     team_routes: Sequence[StoredDocument] = ()
+    doubtful_ports: str = ""
+    """Names the Dubbo ports that are not among the instances, as their version is in doubt."""
 
 
 class Publish(NamedTuple):
@@ -67,6 +70,7 @@ class Round:
         self._rollout, self._read = rollout, read
         self._before, self._counted = copy(rollout), evidence.position(rollout)
         self.is_idle = rollout.only_keeps_out
+        _note_dubbo_ports(rollout, read)
         if rollout.is_alone and rollout.state in ("starting", "preparing", "watching"):
             steering.note_old_versions(rollout, read.instances)
         if rollout.marks.takeover:
@@ -107,6 +111,20 @@ class Round:
         if self.is_idle and not changes:
             effects.append(Effect.REST)
         return effects
+
+
+def _note_dubbo_ports(rollout: Rollout, read: RoundInput) -> None:
+    new, old = (
+        any(is_of_dubbo(each.metadata) for each in side) if side else None
+        for side in steering.sides_of(rollout, read.instances)
+    )
+    found = {
+        DOUBTFUL_PORTS: read.doubtful_ports,
+        "no-provider": rollout.plan.to if old and new is False else "",
+    }
+    kept = {kind: each for kind, each in rollout.report.cautions.items() if kind not in found}
+    added = {kind: detail for kind, detail in found.items() if detail}
+    rollout.report = rollout.report._replace(cautions=kept | added)
 
 
 def _note_cautions(rollout: Rollout, seen: Seen) -> None:

@@ -23,6 +23,7 @@ from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
 from ssgovern.model import Instance, Status
 from ssgovern.model.copies import site_of
+from ssgovern.model.instance import is_of_dubbo
 from ssgovern.sdk.configuration.values import Audience, ConfigVersion
 from ssgovern.sdk.rules.language.items import BROWSER_STEP, ROLLOUT_ORDER
 from ssgovern.sdk.rules.language.matching import is_literal
@@ -68,10 +69,16 @@ def serving(rollout: Rollout, instances: Sequence[Instance]) -> list[Instance]:
     ]
 
 
+def item_readers(instances: Sequence[Instance]) -> list[Instance]:
+    """Return one instance of each process: its Dubbo port only if there are no other ports."""
+    return [each for each in instances if not is_of_dubbo(each.metadata)] or [*instances]
+
+
 def sides_of(rollout: Rollout, instances: Sequence[Instance]) -> Sides:
     """Divide the serving instances between the new and the old version."""
     found = serving(rollout, instances)
     if rollout.plan.config:
+        found = item_readers(found)
         new = [each for each in found if rollout.percent == ALL or each.id in rollout.marks.cohort]
         return Sides(new, [each for each in found if each not in new])
     return Sides(
@@ -273,7 +280,7 @@ def choose_cohort(rollout: Rollout, instances: Sequence[Instance]) -> None:
         rollout.marks = rollout.marks._replace(cohort=[])
     if rollout.state != "shifting" or rollout.percent == ALL:
         return
-    found = [each for each in serving(rollout, instances) if each.enabled]
+    found = [each for each in item_readers(serving(rollout, instances)) if each.enabled]
     # Programs that read the item through another registry's port are known only by their host.
     by_host = len({each.host for each in found}) > 1
     units: dict[str, list[str]] = {}
@@ -319,7 +326,7 @@ def plan_trial(
         is_untouched = newest.version == new and rollout.state not in ROLLED_BACK
         return None if is_untouched or newest.audience is None else Restore(old)
     members = [each for each in instances if each.id in rollout.marks.cohort]
-    shared = {each.host for each in instances if each.id not in rollout.marks.cohort}
+    shared = {e.host for e in item_readers(instances) if e.id not in rollout.marks.cohort}
     names = {each.address for each in members} | ({each.host for each in members} - shared)
     # A member that restarts must find the same version again.
     is_kept = newest.audience is not None and newest.author == author_of(rollout)

@@ -10,7 +10,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 
-from ssgovern.capabilities.rules.enforcement import of_sentinel, of_starter
+from ssgovern.capabilities.rules.enforcement import of_providers, of_sentinel, of_starter
 from ssgovern.capabilities.rules.enforcement.evidence import (
     ServiceEvidence,
     host_of,
@@ -73,6 +73,7 @@ def process_statuses(
     if not (isinstance(rule, LimitRule) and rule.at == "callee"):
         only_gateways = isinstance(rule, LimitRule) and rule.at == "gateway"
         found = list(_of_callers(alone, evidence, only_gateways=only_gateways))
+        found += of_providers.unselected(rule, evidence)
         if isinstance(rule, LaneRule):
             found += _of_entrances(rule, alone, evidence)
         if isinstance(rule, BreakerRule) and (unable := without_ejection(rule, evidence)):

@@ -31,6 +31,10 @@ _USE_FULL = Text(
     "Set ssgovern.mode=full in the application, with the starter 0.8 or later",
     "请在应用中设置 ssgovern.mode=full，并使用 0.8 或更高版本的 starter",
 )
+_LABEL_PROVIDERS = Text(
+    "Give each provider its process's labels, such as DUBBO_LABELS=application.version=v1",
+    "请给每个提供者加上其进程的标签，例如 DUBBO_LABELS=application.version=v1",
+)
 _DUBBO_INSTANCES = (
     Text(
         "Dubbo chooses the provider of a call, so the starter cannot eject one",
@@ -371,6 +375,32 @@ CAUSES = {
             "Add the Spring starter to the caller, which sets it. Dubbo must be 3.2 or later",
             "请给调用方加上 Spring starter，它会设置这个附件。Dubbo 须为 3.2 或更高版本",
         ),
+    ),
+    "dubbo-doubtful": ShortfallCause(
+        "partly-enforced",
+        Text(
+            "this Dubbo provider may belong to several processes, of which only some have "
+            "{detail}, so it gets the calls of each",
+            "该 Dubbo 提供者可能属于多个进程，其中只有一部分带有 {detail}，"
+            "因此它会收到发给其中任何一个的调用",
+        ),
+        _LABEL_PROVIDERS,
+    ),
+    "dubbo-unlabelled": ShortfallCause(
+        "unknown",
+        Text(
+            "this Dubbo provider has registered no version, so the rule may never select it",
+            "该 Dubbo 提供者注册时没有版本，因此规则可能永远选不中它",
+        ),
+        _LABEL_PROVIDERS,
+    ),
+    "dubbo-unselected": ShortfallCause(
+        "unknown",
+        Text(
+            "{detail} selects HTTP ports but no Dubbo provider, so Dubbo's calls cannot follow",
+            "{detail} 选中了 HTTP 端口，却没有选中 Dubbo 提供者，因此 Dubbo 调用无法遵守",
+        ),
+        _LABEL_PROVIDERS,
     ),
     "dubbo-replaced": ShortfallCause(
         "not-enforced",

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from ssgovern.capabilities.rules.java.expressing import (
@@ -22,6 +22,7 @@ from ssgovern.capabilities.rules.java.expressing import (
     require,
     require_only,
 )
+from ssgovern.capabilities.rules.java.providers import VERSION, Provider, select
 from ssgovern.sdk.rules.language.matching import RANGE, is_literal, split_negated
 from ssgovern.sdk.rules.language.model import (
     CallRule,
@@ -51,6 +52,7 @@ CONDITIONS, TAGS, OVERRIDES = SUFFIXES = ".condition-router", ".tag-router", ".c
 
 _WORD = r"[A-Za-z0-9_.:/@+-]"
 _VALUE = re.compile(rf"\*{_WORD}*|{_WORD}+\*?")
+_ADDRESS = re.compile(r"[\w.:%\[\]-]+", re.ASCII)
 _NAME = re.compile(r"[A-Za-z][A-Za-z0-9_.-]*")
 _RPC = re.compile(r"([\w.]+)/(\*|\w+\*?)", re.ASCII)
 _MISREAD = re.compile(r"consumer\.|provider\.|attachments|arguments")
@@ -87,8 +89,8 @@ class _Selection(NamedTuple):
 
 class _Condition(NamedTuple):
     selection: _Selection
-    portions: tuple[tuple[str, int], ...]
-    """The destinations of a call, as pairs of a condition that selects providers and a weight.
+    portions: tuple[tuple[Labels, int], ...]
+    """The destinations of a call, as pairs of the labels that select providers and a weight.
 
     If the tuple is empty, the call is rejected.
     """
@@ -116,6 +118,13 @@ def obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
 def has_split(rules: RuleSet) -> bool:
     """Whether a condition rule has weights, which the releases `WITHOUT_SPLITS` cannot parse."""
     return any(len(e.translation.portions) > 1 for e in _routes(rules) if e.translation is not None)
+
+
+def selections(rule: Rule) -> list[Labels]:
+    """Return the labels by which a rule selects providers."""
+    if isinstance(rule, RouteRule):
+        return [each for each in _targets(rule) if each]
+    return [rule.members] if isinstance(rule, LaneRule) else []
 
 
 def mapped_applications(mapping: bytes) -> set[str]:
@@ -187,26 +196,43 @@ def _parameter(label: str) -> str:
         _NAME.fullmatch(label) and not (_OWN_PARAMETERS.fullmatch(label) or _MISREAD.search(label)),
         f"the label {label!r} would mean something else there",
     )
-    # Our label `version` corresponds to Dubbo's `application.version`. Dubbo's own `version` is the
-    # version of the interface, and a consumer sees only the providers of one such version.
-    return "application.version" if label == "version" else label
+    return VERSION if label == "version" else label
 
 
 def _labels(labels: Labels) -> list[str]:
     return [term for name, patterns in labels for term in _terms(_parameter(name), patterns)]
 
 
+def _addresses(labels: Labels, providers: Sequence[Provider]) -> list[str]:
+    """Return the addresses that some labels select; none if Dubbo finds them by the labels."""
+    found = select(labels, providers)
+    addresses = {address for each in found.members for address in each.addresses}
+    return sorted(filter(_ADDRESS.fullmatch, addresses)) if found.needs_addresses else []
+
+
+def _destination(labels: Labels, providers: Sequence[Provider] = ()) -> str:
+    """Return the condition that selects the providers with some labels."""
+    if addresses := _addresses(labels, providers):
+        return f"address = {','.join(addresses)}"
+    # A negation misses the providers without a version, but those are selected by address.
+    return " & ".join(
+        term
+        for name, patterns in labels
+        for term in _terms(_parameter(name), patterns, may_negate=name == "version")
+    )
+
+
 # --- condition rules -----------------------------------------------------------------------
 
 
-def render_conditions(key: str, rules: RuleSet) -> bytes | None:
+def render_conditions(key: str, rules: RuleSet, providers: Sequence[Provider]) -> bytes | None:
     """Return the condition rule for `INTERFACE:VERSION:GROUP`, or None if there is none."""
     interface = key.partition(":")[0]
     routes = [each for each in _routes(rules) if each.translation is not None]
     found = [express(rule, _switch).translation for rule in rules.switches]
     found += [each.translation for each in routes if _targets(each.rule) != [()]]
     listed = [
-        (when, each.portions)
+        (when, [(_destination(to, providers), weight) for to, weight in each.portions])
         for each in found
         if each is not None and (when := each.selection.when(interface)) is not None
     ]
@@ -245,8 +271,10 @@ def _route(rule: RouteRule) -> _Condition:
     weights = [each.weight for each in rule.split if each.weight] or [1]
     factor = max(1, _WEIGHT_SUM // sum(weights))
     weights = [each * factor for each in weights]
-    conditions = [" & ".join(_labels(each)) for each in targets]
-    return _Condition(selection, tuple(zip(conditions, weights, strict=True)))
+    for each in targets:
+        # This raises if Dubbo cannot express the labels.
+        _destination(each)
+    return _Condition(selection, tuple(zip(targets, weights, strict=True)))
 
 
 def _routes(rules: RuleSet) -> Iterator[Expression[RouteRule, _Condition]]:
@@ -284,9 +312,13 @@ def _route_conflict(earlier: Expression[RouteRule, _Condition], rule: RouteRule,
 # --- tag rules -----------------------------------------------------------------------------
 
 
-def render_tags(application: str, rules: RuleSet) -> bytes | None:
+def render_tags(application: str, rules: RuleSet, providers: Sequence[Provider]) -> bytes | None:
     """Return an application's tag rule, or None if there is none."""
-    tags = [tag for rule in rules.lanes if (tag := express(rule, _tag).translation) is not None]
+    tags: list[Mapping[str, object]] = []
+    for rule in rules.lanes:
+        if (tag := express(rule, _tag).translation) is not None:
+            addresses = _addresses(rule.members, providers)
+            tags.append({"name": rule.name, "addresses": addresses} if addresses else tag)
     head = {"key": application, "force": False, "runtime": True}
     return _encoded("v3.0", **head, tags=tags) if tags else None
 

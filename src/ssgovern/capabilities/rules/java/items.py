@@ -3,10 +3,11 @@
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules.java import dubbo, gateway, sentinel
+from ssgovern.capabilities.rules.java.providers import Provider
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE, RuleDocument, RuleSet
 
 _OF_SENTINEL = (*sentinel.SUFFIXES, *gateway.SUFFIXES)
@@ -66,15 +67,24 @@ class RuleBook:
         self.ends_s = min((each for each in ends if each is not None), default=None)
         """The Unix time at which the next rule ends. This object must then be rebuilt."""
 
-    def content(self, name: JavaName, application: str) -> bytes | None:
+    def needs_providers(self, name: JavaName, application: str) -> bool:
+        """Whether an item's content depends on the application's Dubbo providers."""
+        rules = self._own.get(application, self._wide)
+        if name.suffix == dubbo.TAGS:
+            return bool(rules.lanes)
+        return name.suffix == dubbo.CONDITIONS and any(map(dubbo.selections, rules.routes))
+
+    def content(
+        self, name: JavaName, application: str, providers: Sequence[Provider] = ()
+    ) -> bytes | None:
         """Return an item's content for the application that it describes."""
         rules = self._own.get(application, self._wide)
         if name.suffix == dubbo.CONDITIONS:
-            return dubbo.render_conditions(name.subject, rules)
+            return dubbo.render_conditions(name.subject, rules, providers)
         if name.suffix == dubbo.OVERRIDES:
             return dubbo.render_overrides(name.subject, rules)
         if name.suffix == dubbo.TAGS:
-            return dubbo.render_tags(application, rules)
+            return dubbo.render_tags(application, rules, providers)
         if name.suffix in gateway.SUFFIXES:
             return gateway.render(name.suffix, application, rules, self._own)
         if self._callees is None:

@@ -37,6 +37,10 @@ class NamespaceRules:
         self.provider_groups: list[str] = []
         """The groups that may have providers of Dubbo's interfaces."""
         self._registry = registry
+        self._groups: dict[str, list[str]] = {}
+        """The groups in which each name registers."""
+        self._asked: set[str] = set()
+        """The names whose groups an item depends on."""
         self._services: dict[tuple[str, str], GroupPresence] = {}
         """Each service that has instances, by its name and group."""
         self._revisions: dict[tuple[str, str], int] = {}
@@ -53,6 +57,11 @@ class NamespaceRules:
         async with self._loading:
             if self._due_s is None:
                 await self._list()
+
+    def groups_of(self, service: str) -> list[str]:
+        """Return the groups in which a name registers. The listeners learn of a change."""
+        self._asked.add(service)
+        return self._groups.get(service, [])
 
     async def maybe_refresh(self) -> None:
         """List the services again if that is due. After a failure, the last listing stays."""
@@ -71,7 +80,12 @@ class NamespaceRules:
         services, self._revisions = await self._presences(listed, of_dubbo) if groups else ({}, {})
         before = self.rule_groups, self.provider_groups
         after = sorted(groups), sorted({DEFAULT_GROUP, *of_dubbo})
-        if before != after or (groups and services != self._services):
+        by_name: dict[str, list[str]] = {}
+        for name, group in sorted(listed):
+            by_name.setdefault(name, []).append(group)
+        has_moved = any(by_name.get(each) != self._groups.get(each) for each in self._asked)
+        self._groups = by_name
+        if has_moved or before != after or (groups and services != self._services):
             self.rule_groups, self.provider_groups = after
             self._services, self._combined = services, None
             for listener in self.listeners if self._due_s is not None else ():

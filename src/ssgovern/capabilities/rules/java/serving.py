@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import zlib
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
+from itertools import chain
 from typing import Any, TypeVar
 
 from ssgovern import limits
@@ -18,11 +19,14 @@ from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.rules.java import dubbo
 from ssgovern.capabilities.rules.java.items import JavaName, RuleBook
 from ssgovern.capabilities.rules.java.namespace_rules import NamespaceRules
+from ssgovern.capabilities.rules.java.providers import providers_among
 from ssgovern.capabilities.rules.java.sources import DubboProviders, RuleSource, StoredItems
 from ssgovern.errors import SsGovernError, UnavailableError
-from ssgovern.model import DEFAULT_GROUP, Pattern, ServiceKey
+from ssgovern.model import DEFAULT_GROUP, Instance, Pattern, ServiceKey
+from ssgovern.model.instance import is_of_dubbo
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.client.following.watch import Target
+from ssgovern.sdk.client.operating.namesakes import GroupPresence, is_one_service
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.derived import DerivedContent
@@ -111,7 +115,8 @@ class JavaItems:
     def __init__(self, context: ProtocolContext) -> None:
         self._as_node = ItemsFor.client(context, Caller(None, "")).unrestricted()
         self._cache = context.item_cache
-        self._service_cache = context.service_cache
+        # These reads are the node's own, so they must not look like a caller at the port.
+        self._service_cache = context.service_cache.for_port("")
         self._wall_ms = context.backend.runtime.wall_ms
         self._sources: dict[Target, StoredItems] = {}
         self._providers: dict[Target, DubboProviders] = {}
@@ -167,7 +172,7 @@ class JavaItems:
             return None
         if name.is_of_interface:
             application = await self._application(item)
-        content = book.content(name, application) if application else None
+        content = await self._content(item, book, name, application) if application else None
         return None if content is None else DerivedContent(name.type, content, self._wall_ms())
 
     async def dubbo_digests(self, listing: DubboListing) -> dict[str, int]:
@@ -195,11 +200,38 @@ class JavaItems:
                     wanted[name] = min(names)
         digests = {}
         for count, (name, application) in enumerate(wanted.items(), 1):
-            if (content := book.content(name, application)) is not None:
+            if (content := await self._content(listing, book, name, application)) is not None:
                 digests[name.subject + name.suffix] = zlib.crc32(content)
             if count % _ITEMS_PER_TURN == 0:
                 await asyncio.sleep(0)
         return digests
+
+    async def _content(
+        self, item: JavaItem, book: RuleBook, name: JavaName, application: str
+    ) -> bytes | None:
+        if not book.needs_providers(name, application):
+            return book.content(name, application)
+        namespace = await self._namespace(item)
+        own = await self._instances(item, application, namespace.groups_of(application))
+        if not is_one_service({group: GroupPresence.of(each) for group, each in own.items()}):
+            # Only the default group's rules apply then, so no other group's labels may count.
+            own = {
+                group: [e for e in listed if group == DEFAULT_GROUP or is_of_dubbo(e.metadata)]
+                for group, listed in own.items()
+            }
+        interface = dubbo.sources_of(name.subject)[1] if name.is_of_interface else ""
+        offers = await self._instances(item, interface, namespace.groups_of(interface))
+        providers = providers_among(
+            chain.from_iterable(own.values()),
+            (e for e in chain(*offers.values()) if e.metadata.get("application") == application),
+        )
+        return book.content(name, application, providers)
+
+    async def _instances(
+        self, item: JavaItem, service: str, groups: Sequence[str]
+    ) -> dict[str, list[Instance]]:
+        keys = [ServiceKey(item.namespace, group, service) for group in groups]
+        return {key.group: (await self._providers_of(item, key)).instances(key) for key in keys}
 
     async def _namespace(self, item: JavaItem) -> NamespaceRules:
         registry = await self._backend.cluster_client.registry(item.namespace)

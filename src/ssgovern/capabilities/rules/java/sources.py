@@ -15,7 +15,7 @@ from google.protobuf.message import Message
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.java.items import RuleBook
-from ssgovern.model import ServiceKey
+from ssgovern.model import Instance, ServiceKey
 from ssgovern.sdk.client.following.watch import Target
 from ssgovern.sdk.configuration.documents import version_from_wire, versions_in
 from ssgovern.sdk.configuration.values import ConfigVersion
@@ -23,6 +23,7 @@ from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import RuleDocument
 from ssgovern.sdk.rules.language.parsing import read_canonical
 from ssgovern.server.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCache
+from ssgovern.wire.codec import instance_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
 
@@ -62,7 +63,16 @@ class RuleSource(Generic[M]):
 
 
 class DubboProviders(RuleSource[model_pb2.Instance]):
-    """A subscription to the providers of one interface, or of all."""
+    """A subscription to the providers of one interface or of all, or to an application."""
+
+    def instances(self, key: ServiceKey) -> list[Instance]:
+        """Return the instances of one of the subscribed services."""
+        if self._topic is None:
+            return []
+        copy = self._topic.copy_of(key)
+        if Instance not in copy.rendered:
+            copy.rendered[Instance] = [*map(instance_from_wire, copy.messages())]
+        return list(copy.rendered[Instance])
 
     def applications(self) -> set[str]:
         """Return the applications that the providers name; "" for a provider that names none."""

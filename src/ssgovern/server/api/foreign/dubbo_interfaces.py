@@ -8,14 +8,12 @@ nothing is stored that an `--enable` would have to find again.
 from __future__ import annotations
 
 import asyncio
-import json
 from collections.abc import Callable, Collection
-from contextlib import suppress
 from typing import NamedTuple
 
 from ssgovern.model import ServiceKey
 from ssgovern.model.hosts import folded
-from ssgovern.model.instance import is_of_dubbo
+from ssgovern.model.instance import dubbo_ports, is_of_dubbo
 from ssgovern.server.api.foreign.topic_cache import CachedServices
 from ssgovern.wire.pb import model_pb2
 
@@ -29,7 +27,7 @@ interfaces first and removes them last, and must get no calls in between.
 
 class _Override(NamedTuple):
     host: str
-    ports: list[object]
+    ports: list[int]
     out_of_service: bool
     weight: float | None
 
@@ -129,8 +127,5 @@ def _override_of(instance: model_pb2.Instance) -> _Override | None:
     weight = instance.weight if instance.own.HasField("weight") else None
     if (weight is None and not instance.out_of_service) or not is_of_dubbo(instance.metadata):
         return None
-    ports: list[object] = [instance.port]
-    # Any client can write this metadata, so a malformed value must not raise.
-    with suppress(ValueError, TypeError, KeyError, RecursionError):
-        ports += [each["port"] for each in json.loads(instance.metadata.get("dubbo.endpoints", ""))]
+    ports = dubbo_ports(instance.port, instance.metadata)
     return _Override(instance.host, ports, instance.out_of_service, weight)

@@ -1,0 +1,6 @@
+package com.shop;
+
+/** The Dubbo interface of `stock`. */
+public interface Named {
+  String name();
+}
