@@ -48,7 +48,7 @@ _CLIENT_VARIABLES = frozenset(
         *("REPORT", "REPORT_INTERVAL", "REPORT_TRACE_SHARE", "REPORT_SAMPLES"),
         *("REPORT_LOG_LEVEL", "REPORT_LOG_SHARE", "RUN_PIPE", "MIGRATE_CREDENTIALS"),
         *("ENVOY", "STATE_DIR", "OFFLINE", "SERVICES", "CONSOLE", "RUN_SERVICE", "RUN_PORT"),
-        *("RUN_LABELS", "PROBE_FILE", "MIGRATE_TOKEN_KEY", "DATABASE_URL"),
+        *("RUN_LABELS", "PROBE_FILE", "MIGRATE_TOKEN_KEY", "DATABASE_URL", "GRACE_PERIOD"),
     )
 )
 """Environment variables that are meant for the command line or the SDK, not for a node.
