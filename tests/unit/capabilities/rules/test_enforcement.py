@@ -221,6 +221,11 @@ def test_a_caller_does_not_enforce_the_limit_of_a_service_with_instances() -> No
         ("{timeout: 1s}", ["timeouts", "no-timeouts:Rest"], "partly-enforced partly-supported"),
         ("{timeout: 1s}", ["timeouts", UNTIMED], "partly-enforced request-factory"),
         (
+            "{timeout: 1s}",
+            ["timeouts", "no-timeouts:OkRequestFactory"],
+            "partly-enforced request-factory",
+        ),
+        (
             "{retry: {}, balance: {by: round-robin}}",
             ["retries", UNTIMED],
             "partly-enforced partly-supported",

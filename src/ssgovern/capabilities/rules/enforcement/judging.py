@@ -57,7 +57,8 @@ from ssgovern.sdk.rules.language.model import (
 
 _NOTICEABLY_LATE_S = 3.0
 """A time-out below this is only partly enforced if it may end a call 1 s late."""
-_REST_CLIENTS = "RestTemplate/RestClient"
+_REST_CLIENTS = "RestTemplate/RestClient", "RequestFactory"
+"""In the mode full, a starter names the class of the request factory instead of its clients."""
 """The starter's name for the clients whose time-outs only their request factory can set."""
 
 
@@ -174,7 +175,8 @@ def _of_follower(
             return ProcessStatus(name, "behind")
     if gaps:
         untimed = reports.values_of("no-timeouts", client.features)
-        needs_factory = _REST_CLIENTS in untimed and any(each.name == "timeouts" for each in gaps)
+        has_factory = any(each.endswith(_REST_CLIENTS) for each in untimed)
+        needs_factory = has_factory and any(each.name == "timeouts" for each in gaps)
         cause = "request-factory" if needs_factory else "partly-supported"
         cause = "basic-mode-in-part" if needs_mode else cause
         return _of_gaps(client, gaps, "setting-off-in-part", cause)

@@ -147,10 +147,10 @@ CAUSES = {
         "partly-enforced",
         Text("it cannot obey {detail}", "它无法执行 {detail}"),
         Text(
-            "Set ssgovern.mode=full, or set the time-outs of `RestTemplate` and `RestClient` on"
-            " their request factory",
-            "请设置 ssgovern.mode=full，或在 `RestTemplate` 和 `RestClient` 的 request factory"
-            " 上设置超时",
+            "Set the time-outs on the request factory. The starter sets them only in the mode"
+            " full, for Spring's simple factory and those of the JDK, Apache and Reactor",
+            "请在 request factory 上设置超时。starter 只在 full 模式下设置超时，且仅限 Spring 的"
+            "简单 factory 以及 JDK、Apache 和 Reactor 的 factory",
         ),
     ),
     "setting-off": ShortfallCause(

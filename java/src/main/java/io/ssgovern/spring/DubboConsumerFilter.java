@@ -12,7 +12,7 @@ import org.apache.dubbo.rpc.cluster.filter.ClusterFilter;
 public final class DubboConsumerFilter implements ClusterFilter {
   @Override
   public Result invoke(Invoker<?> consumer, Invocation call) {
-    DubboHook hook = DubboHook.current;
+    DubboHook hook = DubboHook.current();
     if (hook != null) {
       hook.send(consumer, call);
     }

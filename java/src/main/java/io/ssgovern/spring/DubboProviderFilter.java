@@ -12,7 +12,7 @@ import org.apache.dubbo.rpc.Result;
 public final class DubboProviderFilter implements Filter {
   @Override
   public Result invoke(Invoker<?> provider, Invocation request) {
-    DubboHook hook = DubboHook.current;
+    DubboHook hook = DubboHook.current();
     return hook == null ? provider.invoke(request) : hook.serve(provider, request);
   }
 }

@@ -18,14 +18,12 @@ import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.concurrent.TimeUnit;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 
 /**
  * Applies the callee's rules to Feign's calls. Clients with a fixed URL stay as they are.
  *
  * <p>Public, because Feign calls a capability by reflection.
  */
-@ConditionalOnClass(name = {"feign.Request", "org.springframework.cloud.openfeign.FeignClient"})
 public final class FeignAttempts implements Capability {
   private static final int USUAL_READ_MS = new Request.Options().readTimeoutMillis();
 

@@ -4,6 +4,8 @@ import io.ssgovern.spring.clients.FeignFallbacks;
 import io.ssgovern.spring.messages.KafkaLanes;
 import io.ssgovern.spring.messages.RabbitLanes;
 import io.ssgovern.spring.methods.GuardedBeans;
+import io.ssgovern.spring.settings.ConditionalOnFeature;
+import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Settings;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.config.AopConfigUtils;
@@ -19,13 +21,9 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.cloud.client.circuitbreaker.CircuitBreakerFactory;
 import org.springframework.context.annotation.Bean;
-import org.springframework.context.annotation.Condition;
-import org.springframework.context.annotation.ConditionContext;
-import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.env.Environment;
-import org.springframework.core.type.AnnotatedTypeMetadata;
 
 /** In the mode full, guards methods, runs Feign's fallbacks, and passes lanes through messages. */
 @AutoConfiguration(
@@ -41,11 +39,12 @@ public class GuardsAutoConfiguration {
   @Bean
   @Lazy(false)
   GuardedBeans ssGovernGuardedBeans(ConfigurableListableBeanFactory beans, Environment settings) {
-    return new GuardedBeans(beans, isFull(settings));
+    return new GuardedBeans(
+        beans, Settings.isFull(settings) && Settings.isOn(settings, "ssgovern.enabled"));
   }
 
   @Bean
-  @Conditional(Full.class)
+  @ConditionalOnFeature(Feature.FULL_MODE)
   @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
   static Advisor ssGovernGuardAdvisor(ListableBeanFactory beans) {
     return GuardedBeans.advisor(beans);
@@ -53,14 +52,14 @@ public class GuardsAutoConfiguration {
 
   /** Boot registers the creator of proxies too, unless spring.aop.auto is off. */
   @Bean
-  @Conditional(Full.class)
+  @ConditionalOnFeature(Feature.FULL_MODE)
   static BeanFactoryPostProcessor ssGovernProxies() {
     return beans ->
         AopConfigUtils.registerAutoProxyCreatorIfNecessary((BeanDefinitionRegistry) beans);
   }
 
   @Bean
-  @Conditional(Full.class)
+  @ConditionalOnFeature(Feature.FULL_MODE)
   @ConditionalOnMissingBean(CircuitBreakerFactory.class)
   @ConditionalOnExpression(
       "${spring.cloud.openfeign.circuitbreaker.enabled:${feign.circuitbreaker.enabled:false}}")
@@ -69,27 +68,16 @@ public class GuardsAutoConfiguration {
   }
 
   @Bean
-  @Conditional(Full.class)
+  @ConditionalOnFeature(Feature.FULL_MODE)
   @ConditionalOnClass(name = "org.springframework.kafka.core.KafkaTemplate")
   static KafkaLanes ssGovernKafkaLanes(ListableBeanFactory beans, Environment environment) {
     return new KafkaLanes(beans, environment);
   }
 
   @Bean
-  @Conditional(Full.class)
+  @ConditionalOnFeature(Feature.FULL_MODE)
   @ConditionalOnClass(name = "org.springframework.amqp.rabbit.core.RabbitTemplate")
   static RabbitLanes ssGovernRabbitLanes(ListableBeanFactory beans, Environment environment) {
     return new RabbitLanes(beans, environment);
-  }
-
-  private static boolean isFull(Environment environment) {
-    return Settings.isFull(environment) && Settings.isOn(environment, "ssgovern.enabled");
-  }
-
-  static final class Full implements Condition {
-    @Override
-    public boolean matches(ConditionContext context, AnnotatedTypeMetadata bean) {
-      return isFull(context.getEnvironment());
-    }
   }
 }

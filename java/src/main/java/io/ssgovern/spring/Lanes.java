@@ -1,7 +1,7 @@
 package io.ssgovern.spring;
 
 import io.ssgovern.spring.calls.CallContext;
-import io.ssgovern.spring.threads.Current;
+import io.ssgovern.spring.threads.CallContextHolder;
 import java.util.function.Supplier;
 import reactor.util.context.ContextView;
 
@@ -12,12 +12,12 @@ public final class Lanes {
 
   /** Returns the lane of this thread's request; "" if it has none. */
   public static String current() {
-    return Current.context().lane;
+    return CallContextHolder.context().lane;
   }
 
   /** Returns the lane of a reactive request; "" if it has none. */
   public static String current(ContextView view) {
-    return Current.context(view, Current.context()).lane;
+    return CallContextHolder.context(view, CallContextHolder.context()).lane;
   }
 
   /** Sends the calls of some work, and those that they cause, through a lane; "" for none. */
@@ -25,11 +25,11 @@ public final class Lanes {
     if (!lane.isEmpty() && !CallContext.IS_LANE.test(lane)) {
       throw new IllegalArgumentException("a lane has up to 64 letters, digits, '.', '_' and '-'");
     }
-    return Current.within(Current.context().inLane(lane), work);
+    return CallContextHolder.within(CallContextHolder.context().inLane(lane), work);
   }
 
   /** Binds a task to this thread's lane, to run it in another thread. Fits a TaskDecorator. */
   public static Runnable carry(Runnable task) {
-    return Current.carry(task);
+    return CallContextHolder.carry(task);
   }
 }

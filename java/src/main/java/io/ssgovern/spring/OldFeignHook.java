@@ -5,7 +5,6 @@ import feign.Client;
 import io.ssgovern.spring.clients.FeignRequests;
 import java.util.Collection;
 import java.util.Map;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.loadbalancer.CompletionContext;
 import org.springframework.cloud.client.loadbalancer.LoadBalancerLifecycle;
@@ -18,7 +17,6 @@ import org.springframework.cloud.client.loadbalancer.Response;
  *
  * <p>Public, because Feign calls a capability by reflection.
  */
-@ConditionalOnClass(name = {"feign.Request", "org.springframework.cloud.openfeign.FeignClient"})
 public final class OldFeignHook
     implements Capability, LoadBalancerLifecycle<Object, Object, ServiceInstance> {
   private final ThreadLocal<Map<String, Collection<String>>> sending = new ThreadLocal<>();

@@ -1,9 +1,12 @@
 package io.ssgovern.spring;
 
 import io.ssgovern.spring.balancer.Balancer;
+import io.ssgovern.spring.balancer.Fallbacks;
 import io.ssgovern.spring.balancer.SwitchAnswers;
 import io.ssgovern.spring.calls.Target;
-import io.ssgovern.spring.guards.Fallbacks;
+import io.ssgovern.spring.clients.ClientConfiguration;
+import io.ssgovern.spring.dubbo.DubboConfiguration;
+import io.ssgovern.spring.gateways.GatewayConfiguration;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.DiskCache;
 import io.ssgovern.spring.nodes.Follower;
@@ -16,8 +19,11 @@ import io.ssgovern.spring.registry.Discovery;
 import io.ssgovern.spring.registry.Heartbeats;
 import io.ssgovern.spring.registry.OwnRegistry;
 import io.ssgovern.spring.registry.Registrar;
-import io.ssgovern.spring.settings.Defaults;
+import io.ssgovern.spring.reporting.ReportingConfiguration;
+import io.ssgovern.spring.sentinel.SentinelConfiguration;
+import io.ssgovern.spring.servers.ServerConfiguration;
 import io.ssgovern.spring.settings.Settings;
+import io.ssgovern.spring.settings.SpringDefaults;
 import io.ssgovern.spring.settings.StartupSettings;
 import io.ssgovern.spring.threads.AsyncLanes;
 import io.ssgovern.spring.threads.BreakerLanes;
@@ -62,7 +68,15 @@ import org.springframework.core.task.TaskDecorator;
 @ConditionalOnDiscoveryEnabled
 @ConditionalOnProperty(name = "ssgovern.enabled", matchIfMissing = true)
 @LoadBalancerClients(defaultConfiguration = Balancer.PerService.class)
-@Import(LibraryHooks.class)
+@Import({
+  ServerConfiguration.class,
+  FeignConfiguration.class,
+  ClientConfiguration.class,
+  GatewayConfiguration.class,
+  DubboConfiguration.class,
+  ReportingConfiguration.class,
+  SentinelConfiguration.class
+})
 public class SsGovernAutoConfiguration {
   /** Bound here, because Boot 2 and 3 have no annotation for a constructor in common. */
   @Bean
@@ -175,8 +189,8 @@ public class SsGovernAutoConfiguration {
   }
 
   @Bean
-  static Defaults ssGovernDefaults() {
-    return new Defaults(Defaults.HIKARI);
+  static SpringDefaults ssGovernDefaults() {
+    return new SpringDefaults(SpringDefaults.HIKARI);
   }
 
   @Bean

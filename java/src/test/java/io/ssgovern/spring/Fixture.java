@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertDoesNotThrow;
 
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.startup.AutoSetup;
 import java.nio.file.Path;
 import java.util.HashMap;
 import java.util.List;

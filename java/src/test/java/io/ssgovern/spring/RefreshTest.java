@@ -4,7 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import io.ssgovern.spring.gateways.GatewayRoutes;
-import io.ssgovern.spring.settings.Defaults;
+import io.ssgovern.spring.settings.SpringDefaults;
 import io.ssgovern.spring.settings.StartupSettings;
 import java.util.HashMap;
 import java.util.Map;
@@ -68,7 +68,7 @@ class RefreshTest {
   void connectionPoolIsLeftAloneByNameBecauseLibrariesWrapIt() {
     try (GenericApplicationContext context = new GenericApplicationContext()) {
       context.registerBean("dataSource", Pool.class);
-      context.addBeanFactoryPostProcessor(new Defaults(Pool.class.getName()));
+      context.addBeanFactoryPostProcessor(new SpringDefaults(Pool.class.getName()));
       context.refresh();
       assertEquals(
           Pool.class.getName() + ",dataSource",

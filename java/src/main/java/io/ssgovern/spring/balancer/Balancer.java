@@ -4,16 +4,15 @@ import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.GuardedCall;
 import io.ssgovern.spring.calls.Target;
-import io.ssgovern.spring.guards.Fallbacks;
-import io.ssgovern.spring.guards.Waits;
 import io.ssgovern.spring.nodes.Features;
-import io.ssgovern.spring.nodes.Followed;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.nodes.Subscription;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.rules.Rules;
 import io.ssgovern.spring.settings.Libraries;
-import io.ssgovern.spring.threads.Current;
+import io.ssgovern.spring.threads.CallContextHolder;
+import io.ssgovern.spring.threads.Waits;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
@@ -45,7 +44,6 @@ import org.springframework.core.env.Environment;
 import org.springframework.http.HttpHeaders;
 import org.springframework.util.ClassUtils;
 import reactor.core.publisher.Mono;
-import reactor.core.scheduler.Schedulers;
 
 /** Chooses the instance for each call of one service, whichever client makes the call. */
 public final class Balancer implements ReactorServiceInstanceLoadBalancer {
@@ -60,7 +58,7 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
   private final String service;
   private final Follower follower;
   private final Target.Caller caller;
-  private final Followed followed;
+  private final Subscription subscription;
   private final SwitchAnswers answers;
   private final Ejections ejections;
   private final ObjectProvider<ServiceInstanceListSupplier> springs;
@@ -72,16 +70,16 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
 
   /** A target as this process sees it, with the inputs that it was built from. */
   private static final class View {
-    final Target followed;
+    final Target subscription;
     final List<ServiceInstance> others;
     final Set<String> ejected;
     final Target target;
 
-    View(Target followed, List<ServiceInstance> others, Set<String> ejected) {
-      this.followed = followed;
+    View(Target subscription, List<ServiceInstance> others, Set<String> ejected) {
+      this.subscription = subscription;
       this.others = others;
       this.ejected = ejected;
-      List<Target.Instance> all = new ArrayList<>(followed.instances);
+      List<Target.Instance> all = new ArrayList<>(subscription.instances);
       // Spring's supplier also asks this starter, and caches the answer for too long.
       others.stream()
           .filter(each -> !(each instanceof Endpoint))
@@ -89,7 +87,7 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
       all.replaceAll(
           each ->
               ejected.contains(Endpoint.address(each.host, each.port)) ? each.unhealthy() : each);
-      target = followed.with(all, System.currentTimeMillis());
+      target = subscription.with(all, System.currentTimeMillis());
     }
   }
 
@@ -103,36 +101,26 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
     this.service = service;
     this.follower = follower;
     this.caller = follower.caller;
-    this.followed = follower.follow(service);
+    this.subscription = follower.follow(service);
     this.answers = answers;
     this.fallbacks = fallbacks;
     this.ejections = ejections;
     this.springs = springs;
   }
 
-  /**
-   * Completes once a service's first list has arrived or is overdue, never on the poll's thread.
-   */
-  public static Mono<Void> ready(Followed followed) {
-    return followed.ready.isDone()
-        ? Mono.empty()
-        : Mono.<Void>create(sink -> followed.ready.thenRun(sink::success))
-            .publishOn(Schedulers.boundedElastic());
-  }
-
   @Override
   @SuppressWarnings("rawtypes") // as in Spring's interface
   public Mono<Response<ServiceInstance>> choose(Request request) {
-    CallContext ofThread = Current.context();
+    CallContext ofThread = CallContextHolder.context();
     Attempts blocking = ATTEMPTS.get();
     Mono<Response<ServiceInstance>> choice =
         Mono.deferContextual(
             reactor ->
                 choose(
                     request,
-                    Current.context(reactor, ofThread),
+                    CallContextHolder.context(reactor, ofThread),
                     reactor.getOrDefault(Attempts.class, blocking)));
-    return followed.ready.isDone() ? choice : ready(followed).then(choice);
+    return subscription.ready.isDone() ? choice : subscription.whenReady().then(choice);
   }
 
   private Mono<Response<ServiceInstance>> choose(
@@ -172,7 +160,7 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
         Target.Decision decision = decide(target);
         attempts.answeredBy(fallbacks::answer);
         attempts.record(follower.recorder, decision, context);
-        GuardedCall guarded = attempts.begin(decision, followed.callee(), context.attempt);
+        GuardedCall guarded = attempts.begin(decision, subscription.callee(), context.attempt);
         if (guarded.ticket() != null) {
           // The target may change during the wait.
           return Waits.reactive(guarded).then(Mono.defer(() -> withTarget(request, this::choose)));
@@ -254,7 +242,7 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
    * list.
    */
   private <T> Mono<T> withTarget(Request<?> request, Function<Target, Mono<T>> use) {
-    Target now = followed.now();
+    Target now = subscription.now();
     ServiceInstanceListSupplier supplier = now.instances.isEmpty() ? springs.getIfUnique() : null;
     if (supplier == null) {
       return use.apply(adjusted(now, Collections.emptyList()));
@@ -280,7 +268,7 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
     }
     View last = view;
     if (last == null
-        || last.followed != now
+        || last.subscription != now
         || last.ejected != ejected
         || !last.others.equals(others)) {
       last = new View(now, others, ejected);
@@ -297,7 +285,7 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
     long nowMs = System.currentTimeMillis();
     if (nowMs - warnedMs > WARNING_PAUSE_MS) {
       warnedMs = nowMs;
-      LOG.warn(reason(service, followed.now(), refusal.rule));
+      LOG.warn(reason(service, subscription.now(), refusal.rule));
     }
     return null;
   }

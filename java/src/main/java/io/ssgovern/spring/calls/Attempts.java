@@ -20,6 +20,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.function.BiFunction;
+import java.util.function.LongConsumer;
 import java.util.function.Predicate;
 
 /**
@@ -58,6 +59,7 @@ public final class Attempts {
   private String userIp;
   private boolean isSingle;
   private BiFunction<Refusal, Facts.Message, Answer> answers = (why, request) -> why.response();
+  private LongConsumer onAttempt = timeoutMs -> {};
   private SentCall record = SentCall.NONE;
   private CallRuntime runtime;
   private Callee callee;
@@ -115,6 +117,11 @@ public final class Attempts {
   /** Sets the function that turns a refusal into a response, which may run a fallback. */
   public synchronized void answeredBy(BiFunction<Refusal, Facts.Message, Answer> function) {
     answers = function;
+  }
+
+  /** Sets a listener that receives the {@link #timeoutMs} of each attempt when it starts. */
+  public synchronized void onAttempt(LongConsumer listener) {
+    onAttempt = listener;
   }
 
   /** Starts the call's record, before it begins. */
@@ -325,6 +332,7 @@ public final class Attempts {
     circuit = ejection.circuit(instance.id);
     // An ejected instance that serves as a last resort has no permit, so its outcome is ignored.
     permit = permit == Circuit.NO_PERMIT ? circuit.permit() : permit;
+    onAttempt.accept(timeoutMs());
     return instance;
   }
 

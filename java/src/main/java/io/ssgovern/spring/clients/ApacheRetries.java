@@ -1,10 +1,9 @@
 package io.ssgovern.spring.clients;
 
-import java.lang.reflect.Field;
+import io.ssgovern.spring.internals.LibraryInternals;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.util.ReflectionUtils;
 
 /**
  * Warns if Apache HttpClient retries underneath a rule, because the two numbers multiply.
@@ -13,10 +12,9 @@ import org.springframework.util.ReflectionUtils;
  * chain of handlers. A client of another shape causes no warning.
  */
 public final class ApacheRetries {
-  /** In Spring's requests and factories, in Feign's clients, and in Apache's versions 4 and 5. */
+  /** In Spring's factories, in Feign's clients, and in Apache's versions 4 and 5. */
   private static final String[] LINKS =
-      "request requestFactory delegate client httpClient execChain handler next requestExecutor"
-          .split(" ");
+      "requestFactory delegate client httpClient execChain handler next requestExecutor".split(" ");
 
   private static final int DEPTH_MAX = 16;
   private static final int SERVICES_MAX = 256;
@@ -26,11 +24,15 @@ public final class ApacheRetries {
 
   public ApacheRetries(String library) {
     this.library = library;
+    LibraryInternals.APACHE_RETRIES.check();
   }
 
-  /** Checks only the first call to each service. The sender is a request or a Feign client. */
+  /** Checks the first call of each sender, a request factory or a Feign client, to each service. */
   public void maybeWarn(String service, Object sender) {
-    boolean isFirst = service != null && checked.size() < SERVICES_MAX && checked.add(service);
+    boolean isFirst =
+        service != null
+            && checked.size() < SERVICES_MAX
+            && checked.add(service + " " + System.identityHashCode(sender));
     if (isFirst && areOn(sender)) {
       LogFactory.getLog(ApacheRetries.class)
           .warn(
@@ -63,13 +65,8 @@ public final class ApacheRetries {
 
   private static Object read(Object from, String name) {
     try {
-      Field field = ReflectionUtils.findField(from.getClass(), name);
-      if (field == null) {
-        return null;
-      }
-      field.setAccessible(true);
-      return field.get(from);
-    } catch (IllegalAccessException | RuntimeException | LinkageError closedOrIncomplete) {
+      return LibraryInternals.APACHE_RETRIES.read(from, name);
+    } catch (RuntimeException | LinkageError closedOrIncomplete) {
       // A warning must never fail a call, and the JDK's own clients are closed to reflection.
       return null;
     }

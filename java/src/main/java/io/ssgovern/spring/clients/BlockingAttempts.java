@@ -7,6 +7,7 @@ import io.ssgovern.spring.rules.Answer;
 import java.io.Closeable;
 import java.io.IOException;
 import java.io.InterruptedIOException;
+import java.net.SocketTimeoutException;
 import java.util.function.Function;
 
 /** Sends the attempts of a client that blocks. The balancer finds them in the calling thread. */
@@ -28,6 +29,19 @@ public final class BlockingAttempts {
   public static <R extends Closeable> R run(
       Attempts call, Sender<R> sender, Reporter<R> reporter, Function<Answer, R> substitute)
       throws IOException {
+    return run(call, new AttemptTimer(), sender, reporter, substitute);
+  }
+
+  static <R extends Closeable> R run(
+      Attempts call,
+      AttemptTimer timer,
+      Sender<R> sender,
+      Reporter<R> reporter,
+      Function<Answer, R> substitute)
+      throws IOException {
+    if (call.clientWithoutTimeouts == null) {
+      call.onAttempt(timer::start);
+    }
     Attempts outer = Balancer.ATTEMPTS.get();
     Balancer.ATTEMPTS.set(call);
     try {
@@ -35,7 +49,7 @@ public final class BlockingAttempts {
         long pauseMs;
         R response = null;
         try {
-          response = sender.send();
+          response = sendInTime(call, timer, sender);
           pauseMs = reporter.report(response);
           if (pauseMs == Attempts.NO_RETRY) {
             return response;
@@ -62,6 +76,25 @@ public final class BlockingAttempts {
     } finally {
       call.end();
       Balancer.ATTEMPTS.set(outer);
+    }
+  }
+
+  /** Throws the same exception for every attempt that was cut, whatever its library has thrown. */
+  private static <R> R sendInTime(Attempts call, AttemptTimer timer, Sender<R> sender)
+      throws IOException {
+    try {
+      return sender.send();
+    } catch (IOException | RuntimeException e) {
+      long exceededMs = timer.stop();
+      if (exceededMs == 0 || "connect".equals(Failures.kindOf(e))) {
+        throw e;
+      }
+      SocketTimeoutException late =
+          new SocketTimeoutException(Failures.timeoutMessage(call.service, exceededMs));
+      late.addSuppressed(e);
+      throw late;
+    } finally {
+      timer.stop();
     }
   }
 }

@@ -3,13 +3,11 @@ package io.ssgovern.spring.clients;
 import feign.Request;
 import java.util.Collection;
 import java.util.Map;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.openfeign.loadbalancer.LoadBalancerFeignRequestTransformer;
 
 /** Adds the balancer's headers to Feign's calls. */
-@ConditionalOnClass(name = {"feign.Request", "org.springframework.cloud.openfeign.FeignClient"})
-final class FeignHook implements LoadBalancerFeignRequestTransformer {
+public final class FeignHook implements LoadBalancerFeignRequestTransformer {
   @Override
   public Request transformRequest(Request old, ServiceInstance instance) {
     Map<String, Collection<String>> headers = FeignRequests.headersOf(old);

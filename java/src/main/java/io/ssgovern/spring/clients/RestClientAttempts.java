@@ -1,6 +1,7 @@
 package io.ssgovern.spring.clients;
 
 import io.ssgovern.spring.calls.Attempts;
+import io.ssgovern.spring.internals.LibraryInternals;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.settings.Settings;
 import java.io.ByteArrayInputStream;
@@ -8,10 +9,8 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
-import java.net.SocketTimeoutException;
 import java.util.function.ToIntFunction;
 import org.springframework.beans.factory.config.BeanPostProcessor;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.client.loadbalancer.LoadBalancerInterceptor;
 import org.springframework.core.env.Environment;
 import org.springframework.http.HttpHeaders;
@@ -21,14 +20,13 @@ import org.springframework.http.client.ClientHttpResponse;
 import org.springframework.util.ClassUtils;
 
 /** Applies the callee's rules to the calls of RestTemplate and RestClient. */
-@ConditionalOnClass(name = "org.springframework.web.client.RestTemplate")
 final class RestClientAttempts implements BeanPostProcessor {
   private static final String CLIENT = "RestTemplate/RestClient";
 
   private final boolean setsTimeouts;
 
   RestClientAttempts(Environment environment) {
-    setsTimeouts = Settings.isFull(environment);
+    setsTimeouts = Settings.isFull(environment) && LibraryInternals.REQUEST_FACTORIES.check();
   }
 
   /** Leaves an application's subclass alone, because it may be injected by its own type. */
@@ -57,39 +55,39 @@ final class RestClientAttempts implements BeanPostProcessor {
     public ClientHttpResponse intercept(
         HttpRequest request, byte[] body, ClientHttpRequestExecution execution) throws IOException {
       String host = request.getURI().getHost();
-      apache.maybeWarn(host, request);
-      Object holder = setsTimeouts ? FactoryTimeouts.holderOf(execution) : null;
-      boolean isTimed = holder != null;
-      Attempts call = new Attempts(host, isTimed ? null : CLIENT);
-      BlockingAttempts.Sender<ClientHttpResponse> plain =
-          () -> balancing.intercept(request, body, execution);
-      FactoryTimeouts timeouts = isTimed ? FactoryTimeouts.install(holder, call) : null;
+      Object holder = FactoryTimeouts.holderOf(execution);
+      Object factory = holder == null ? null : FactoryTimeouts.innermostFactory(holder);
+      apache.maybeWarn(host, factory);
+      Attempts call = new Attempts(host, clientWithoutTimeouts(factory));
+      AttemptTimer timer = new AttemptTimer();
+      if (call.clientWithoutTimeouts == null) {
+        FactoryTimeouts.install(holder, call, timer);
+      }
       return BlockingAttempts.run(
           call,
-          isTimed ? () -> sendInTime(plain, timeouts) : plain,
+          timer,
+          () -> {
+            ClientHttpResponse response = balancing.intercept(request, body, execution);
+            // Some factories wait for the response only now.
+            response.getStatusText();
+            return response;
+          },
           response ->
               call.answered(
                   STATUS.applyAsInt(response), response.getHeaders().getFirst("Retry-After"), true),
           answer -> responseOf(answer, call.refusal().describe(host)));
     }
 
-    private static ClientHttpResponse sendInTime(
-        BlockingAttempts.Sender<ClientHttpResponse> plain, FactoryTimeouts timeouts)
-        throws IOException {
-      try {
-        ClientHttpResponse response = plain.send();
-        // Some factories wait for the response only now.
-        response.getStatusText();
-        return response;
-      } catch (IOException | RuntimeException e) {
-        SocketTimeoutException late = timeouts.timeoutOf(e);
-        if (late != null) {
-          throw late;
-        }
-        throw e;
-      } finally {
-        timeouts.close();
+    /** Returns null if the attempts of a request factory can be cut, and else a name for it. */
+    private String clientWithoutTimeouts(Object factory) {
+      if (!setsTimeouts || factory == null) {
+        return CLIENT;
       }
+      if (FactoryTimeouts.isKnown(factory)) {
+        return null;
+      }
+      String name = factory.getClass().getSimpleName();
+      return name.matches("\\w{1,34}RequestFactory") ? name : CLIENT;
     }
   }
 

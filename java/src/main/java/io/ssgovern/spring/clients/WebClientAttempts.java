@@ -8,7 +8,6 @@ import java.util.function.ToIntFunction;
 import org.apache.commons.logging.LogFactory;
 import org.reactivestreams.Publisher;
 import org.springframework.beans.factory.config.BeanPostProcessor;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.client.loadbalancer.reactive.ReactorLoadBalancerExchangeFilterFunction;
 import org.springframework.core.io.buffer.DataBuffer;
 import org.springframework.core.io.buffer.DefaultDataBufferFactory;
@@ -24,7 +23,6 @@ import reactor.core.publisher.Flux;
 import reactor.core.publisher.Mono;
 
 /** Applies the callee's rules to WebClient's calls. */
-@ConditionalOnClass(name = "org.springframework.web.reactive.function.client.WebClient")
 final class WebClientAttempts implements BeanPostProcessor {
   /** Leaves an application's subclass alone, because it may be injected by its own type. */
   @Override

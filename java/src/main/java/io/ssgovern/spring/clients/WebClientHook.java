@@ -2,13 +2,11 @@ package io.ssgovern.spring.clients;
 
 import io.ssgovern.spring.balancer.Endpoint;
 import java.util.Map;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.loadbalancer.reactive.LoadBalancerClientRequestTransformer;
 import org.springframework.web.reactive.function.client.ClientRequest;
 
 /** Adds the balancer's headers to WebClient's calls. */
-@ConditionalOnClass(name = "org.springframework.web.reactive.function.client.WebClient")
 final class WebClientHook implements LoadBalancerClientRequestTransformer {
   @Override
   public ClientRequest transformRequest(ClientRequest request, ServiceInstance instance) {

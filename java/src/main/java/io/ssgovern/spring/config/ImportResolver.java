@@ -15,7 +15,7 @@ import org.springframework.boot.context.config.Profiles;
  * Gives each {@code ssgovern:} import its place among Spring's sources, and asks no node.
  *
  * <p>Spring resolves an import before it reads {@code application-prod.yml}, which may name other
- * nodes or another namespace. So {@link ImportLoading} fills the places afterwards.
+ * nodes or another namespace. So {@link ItemLoader} fills the places afterwards.
  */
 public final class ImportResolver
     implements ConfigDataLocationResolver<ItemImport>, ConfigDataLoader<ItemImport> {

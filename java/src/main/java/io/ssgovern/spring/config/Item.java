@@ -59,9 +59,9 @@ final class Item {
   /** Returns the active documents, the strongest first. Throws UnusableException. */
   List<Document> documents(ItemImport wanted, Environment environment) {
     if (!sent.text("problem").isEmpty()) {
-      throw new UnusableException(wanted + " cannot be read: " + sent.text("problem"));
+      throw new InvalidConfigurationException(wanted + " cannot be read: " + sent.text("problem"));
     } else if (version == 0 && wanted.isRequired) {
-      throw new UnusableException(
+      throw new InvalidConfigurationException(
           wanted + " does not exist: publish it, or write optional: before its import");
     }
     String title = wanted + " version " + version;
@@ -73,13 +73,13 @@ final class Item {
           active.add(0, checked(document));
         }
       }
-    } catch (UnusableException e) {
+    } catch (InvalidConfigurationException e) {
       throw e;
     } catch (IOException | RuntimeException e) {
       // The parser's message quotes the content.
       Matcher line = LINE.matcher(String.valueOf(e.getMessage()));
       String where = line.find() ? " at " + line.group() : "";
-      throw new UnusableException(
+      throw new InvalidConfigurationException(
           "Spring cannot read " + title + ": " + e.getClass().getSimpleName() + where);
     }
     return active;
@@ -108,7 +108,7 @@ final class Item {
       byte[] bytes = ascii.toString().getBytes(StandardCharsets.US_ASCII);
       return new PropertiesPropertySourceLoader().load(title, new ByteArrayResource(bytes));
     }
-    throw new UnusableException(
+    throw new InvalidConfigurationException(
         title + " has the type " + type + ": publish it as yaml, properties or json");
   }
 
@@ -129,10 +129,10 @@ final class Item {
   private static Document checked(Document document) {
     for (String key : document.getPropertyNames()) {
       if (TOO_LATE.matcher(key).matches()) {
-        throw new UnusableException(
+        throw new InvalidConfigurationException(
             document + " sets " + key + ", which works only in the application's own files");
       } else if (String.valueOf(document.getProperty(key)).startsWith("{cipher}")) {
-        throw new UnusableException(
+        throw new InvalidConfigurationException(
             document + " has {cipher} in " + key + ": publish the plain value in a secret item");
       }
     }

@@ -30,7 +30,7 @@ final class ItemFollower implements SmartApplicationListener, PolledItems {
   private static final long LEAVE_MS = 1_000;
 
   private final ConfigurableApplicationContext context;
-  private final Imports imports;
+  private final ImportedItems imports;
   private volatile Runnable restartProcessPoll = () -> {};
   private volatile boolean isCarried;
   private volatile boolean isClosed;
@@ -52,7 +52,7 @@ final class ItemFollower implements SmartApplicationListener, PolledItems {
   /** The kind of failure that was logged last, or null while the items are followed. */
   private Object logged;
 
-  ItemFollower(ConfigurableApplicationContext context, Imports imports) {
+  ItemFollower(ConfigurableApplicationContext context, ImportedItems imports) {
     this.context = context;
     this.imports = imports;
     received = attempted = used = imports.used;
@@ -73,7 +73,7 @@ final class ItemFollower implements SmartApplicationListener, PolledItems {
     } else if (((ApplicationStartedEvent) event).getApplicationContext() == context) {
       // Only now, so that the cache has nothing with which a start has failed.
       imports.poll.store(imports.used);
-      final Refresh refresh = new Refresh(context, imports);
+      final ItemRefresher refresh = new ItemRefresher(context, imports);
       onRefreshed(ItemPoll.Report.APPLIED);
       ownPoll = new OwnPoll();
       ownPoll.start();
@@ -156,7 +156,7 @@ final class ItemFollower implements SmartApplicationListener, PolledItems {
     return thread;
   }
 
-  private void keepRefreshing(Refresh refresh) {
+  private void keepRefreshing(ItemRefresher refresh) {
     try {
       for (Map<ItemImport, Item> items = nextItems(); items != null; items = nextItems()) {
         onRefreshed(apply(refresh, items));
@@ -175,7 +175,7 @@ final class ItemFollower implements SmartApplicationListener, PolledItems {
     return isClosed ? null : attempted;
   }
 
-  private ItemPoll.Report apply(Refresh refresh, Map<ItemImport, Item> items) {
+  private ItemPoll.Report apply(ItemRefresher refresh, Map<ItemImport, Item> items) {
     try {
       return refresh.apply(items);
     } catch (RuntimeException | Error e) {

@@ -26,20 +26,20 @@ public class ItemsAutoConfiguration {
 
   @Bean
   ItemFollower ssGovernItemFollower(ConfigurableApplicationContext context) {
-    return new ItemFollower(context, Imports.of(context.getEnvironment()));
+    return new ItemFollower(context, ImportedItems.of(context.getEnvironment()));
   }
 
   /** Runs before any bean exists, because Spring logs the value that it could not inject. */
   @Bean
   static BeanFactoryPostProcessor ssGovernItemsAtStart(Environment environment) {
-    Imports imports = Imports.of(environment);
+    ImportedItems imports = ImportedItems.of(environment);
     if (!imports.startWarning.isEmpty()) {
       LOG.warn(imports.startWarning);
     }
-    LOG.info("starting with " + Imports.describe(imports.used));
+    LOG.info("starting with " + ImportedItems.describe(imports.used));
     return beans -> {
       if (imports.used.values().stream().anyMatch(each -> each.isSecret)) {
-        new Rehearsal(beans, new Bindings(beans, environment))
+        new DryRun(beans, new BindingPoints(beans, environment))
             .checkSecrets(environment, imports.secrets);
       }
     };
@@ -53,7 +53,7 @@ public class ItemsAutoConfiguration {
     @Bean
     @Order(Ordered.HIGHEST_PRECEDENCE)
     SanitizingFunction ssGovernSecretMasking(Environment environment) {
-      Secrets secrets = Imports.of(environment).secrets;
+      Secrets secrets = ImportedItems.of(environment).secrets;
       return data -> {
         PropertySource<?> source = data.getPropertySource();
         boolean isSecret = source instanceof Item.Document && ((Item.Document) source).isSecret;
@@ -67,7 +67,7 @@ public class ItemsAutoConfiguration {
   static final class HasImports implements Condition {
     @Override
     public boolean matches(ConditionContext context, AnnotatedTypeMetadata metadata) {
-      return Imports.of(context.getEnvironment()) != null;
+      return ImportedItems.of(context.getEnvironment()) != null;
     }
   }
 }

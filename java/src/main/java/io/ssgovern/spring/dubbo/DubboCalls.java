@@ -2,12 +2,12 @@ package io.ssgovern.spring.dubbo;
 
 import io.ssgovern.spring.calls.Guard;
 import io.ssgovern.spring.calls.GuardedCall;
-import io.ssgovern.spring.guards.Waits;
-import io.ssgovern.spring.nodes.Followed;
+import io.ssgovern.spring.nodes.Subscription;
 import io.ssgovern.spring.records.SentCall;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
-import io.ssgovern.spring.servers.Arrival;
+import io.ssgovern.spring.servers.IncomingRequest;
+import io.ssgovern.spring.threads.Waits;
 import java.util.concurrent.CompletionException;
 import java.util.function.BiConsumer;
 import java.util.function.Consumer;
@@ -44,34 +44,35 @@ final class DubboCalls {
   /**
    * Rejects by an exception, as Dubbo's own limits do, so the consumer may try another provider.
    */
-  static Result serve(Arrival arrival, String service, Invoker<?> provider, Invocation request) {
+  static Result serve(
+      IncomingRequest incoming, String service, Invoker<?> provider, Invocation request) {
     String route = "/" + nameOf(provider, request);
-    if (arrival.guarded != null) {
-      Waits.block(arrival.guarded);
+    if (incoming.guarded != null) {
+      Waits.block(incoming.guarded);
     }
-    if (arrival.refusal() != null) {
-      arrival.release();
-      arrival.count(429, route);
-      throw exceptionOf(arrival.refusal(), service);
+    if (incoming.refusal() != null) {
+      incoming.release();
+      incoming.count(429, route);
+      throw exceptionOf(incoming.refusal(), service);
     }
     return invoke(
         provider,
         request,
         thrown -> {
-          arrival.release();
-          arrival.raised(thrown);
-          classify(thrown, (status, error) -> arrival.count(error == null ? status : 500, route));
+          incoming.release();
+          incoming.raised(thrown);
+          classify(thrown, (status, error) -> incoming.count(error == null ? status : 500, route));
         });
   }
 
   /** Only a call that blocks its thread anyway waits, for the first rules or for a limit. */
   static Result send(
-      Followed service, Facts facts, SentCall record, Invoker<?> provider, Invocation call) {
+      Subscription service, Facts facts, SentCall record, Invoker<?> provider, Invocation call) {
     boolean mayWait =
         RpcUtils.getInvokeMode(provider.getUrl(), call) == InvokeMode.SYNC
             && !Schedulers.isInNonBlockingThread();
     if (mayWait) {
-      service.ready.join();
+      service.awaitReady();
     }
     Guard guard = service.callee().guard;
     GuardedCall guarded = guard.begin(facts).recordedIn(record);

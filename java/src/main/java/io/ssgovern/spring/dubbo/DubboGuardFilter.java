@@ -11,7 +11,7 @@ import org.apache.dubbo.rpc.Result;
 public final class DubboGuardFilter implements Filter {
   @Override
   public Result invoke(Invoker<?> provider, Invocation call) {
-    DubboHook hook = DubboHook.current;
+    DubboHook hook = DubboHook.current();
     return hook == null ? provider.invoke(call) : hook.call(provider, call);
   }
 }

@@ -3,16 +3,16 @@ package io.ssgovern.spring.dubbo;
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.internals.LibraryInternals;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.records.SentCall;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.registry.Shutdown;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Rules;
-import io.ssgovern.spring.servers.Arrival;
+import io.ssgovern.spring.servers.IncomingRequest;
 import io.ssgovern.spring.servers.ServerHook;
-import io.ssgovern.spring.threads.Current;
-import java.lang.reflect.Field;
+import io.ssgovern.spring.threads.CallContextHolder;
 import java.util.Collections;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Function;
@@ -29,9 +29,7 @@ import org.apache.dubbo.rpc.model.ProviderModel.RegisterStatedURL;
 import org.springframework.boot.context.event.ApplicationReadyEvent;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ApplicationListener;
-import org.springframework.context.annotation.Lazy;
 import org.springframework.util.ClassUtils;
-import org.springframework.util.ReflectionUtils;
 
 /**
  * Applies lanes and guards to Dubbo 3's calls, and stops its providers together with the web
@@ -40,7 +38,6 @@ import org.springframework.util.ReflectionUtils;
  * <p>Dubbo routes by the attachment {@code dubbo.tag}, which it drops after one call. So the lane
  * also travels in attachments with the names of HTTP's headers.
  */
-@Lazy(false)
 public final class DubboHook extends ServerHook
     implements Shutdown.Server, ApplicationListener<ApplicationReadyEvent>, AutoCloseable {
   private static final String TAG = "dubbo.tag";
@@ -49,8 +46,7 @@ public final class DubboHook extends ServerHook
   private static final String HAS_OUR_TRACE = "ssgovern.traced";
   private static final String VERSION = "application.version";
 
-  /** For the filters, which Dubbo creates. Null while the starter is off. */
-  public static volatile DubboHook current;
+  private static volatile DubboHook current;
 
   private final ApplicationContext context;
   private final Follower follower;
@@ -72,10 +68,15 @@ public final class DubboHook extends ServerHook
     current = this;
   }
 
+  /** Returns the hook for the filters, which Dubbo creates. Null while the starter is off. */
+  public static DubboHook current() {
+    return current;
+  }
+
   /** Adds the lane to a call that leaves. A tag that the application has set stays. */
   public void send(Invoker<?> consumer, Invocation call) {
     Facts.Message message = messageOf("", call::getAttachment);
-    CallContext own = Current.context();
+    CallContext own = CallContextHolder.context();
     // Dubbo copies a request's attachments to its calls, also in threads that have no lane.
     String lane = own == CallContext.NONE ? CallContext.of(message).lane : own.lane;
     if (lane.isEmpty()) {
@@ -100,18 +101,18 @@ public final class DubboHook extends ServerHook
   public Result serve(Invoker<?> provider, Invocation request) {
     String peer = RpcContext.getServiceContext().getRemoteHost();
     Facts.Message message = messageOf(peer == null ? "" : peer, name -> headerOf(request, name));
-    Arrival arrival =
+    IncomingRequest incoming =
         arrive(
             message, DubboCalls.named(message, provider, request), DubboCalls.isBuiltIn(provider));
-    CallContext before = Current.swap(arrival.context);
+    CallContext before = CallContextHolder.swap(incoming.context);
     hasServed = true;
     running.incrementAndGet();
     Result result = null;
     try {
-      result = DubboCalls.serve(arrival, follower.caller.name, provider, request);
+      result = DubboCalls.serve(incoming, follower.caller.name, provider, request);
       return result.whenCompleteWithContext((value, failure) -> running.decrementAndGet());
     } finally {
-      Current.swap(before);
+      CallContextHolder.swap(before);
       if (result == null) {
         running.decrementAndGet();
       }
@@ -134,7 +135,8 @@ public final class DubboHook extends ServerHook
     String lane = CallContext.of(message).lane;
     Facts facts = new Facts(message, follower.caller.name, follower.caller.labels, lane);
     SentCall record =
-        follower.recorder.send(Current.context().span, service, message, "/" + message.rpc(), lane);
+        follower.recorder.send(
+            CallContextHolder.context().span, service, message, "/" + message.rpc(), lane);
     record.sentTo(provider.getUrl().getAddress(), provider.getUrl().getParameter(VERSION, ""));
     record.writeHeaders(
         (name, value) -> {
@@ -179,11 +181,10 @@ public final class DubboHook extends ServerHook
     }
     application = context.getBeanProvider(ApplicationModel.class).getIfUnique();
     Object deployer = application == null ? null : application.getDeployer();
-    if (deployer != null) {
-      Field hook = ReflectionUtils.findField(deployer.getClass(), null, DubboShutdownHook.class);
+    if (deployer != null && LibraryInternals.DUBBO_SHUTDOWN_HOOK.check()) {
+      Object hook = LibraryInternals.DUBBO_SHUTDOWN_HOOK.read(deployer, DubboShutdownHook.class);
       if (hook != null) {
-        ReflectionUtils.makeAccessible(hook);
-        ((DubboShutdownHook) ReflectionUtils.getField(hook, deployer)).unregister();
+        ((DubboShutdownHook) hook).unregister();
       }
     }
   }

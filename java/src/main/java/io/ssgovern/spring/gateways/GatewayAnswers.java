@@ -1,6 +1,5 @@
 package io.ssgovern.spring.gateways;
 
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.gateway.filter.GatewayFilterChain;
 import org.springframework.cloud.gateway.filter.GlobalFilter;
 import org.springframework.cloud.gateway.filter.NettyWriteResponseFilter;
@@ -10,7 +9,6 @@ import org.springframework.web.server.ServerWebExchange;
 import reactor.core.publisher.Mono;
 
 /** Writes the body of a rule's answer at the point where the reactive gateway writes a real one. */
-@ConditionalOnClass(name = "org.springframework.cloud.gateway.filter.GlobalFilter")
 final class GatewayAnswers implements GlobalFilter, Ordered {
   /** The attribute in which {@link GatewayAttempts} leaves the body. */
   static final String BODY = GatewayAnswers.class.getName();

@@ -3,18 +3,18 @@ package io.ssgovern.spring.gateways;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.clients.BodyCopy;
-import io.ssgovern.spring.clients.OutsideCall;
+import io.ssgovern.spring.clients.ExternalCall;
 import io.ssgovern.spring.clients.ReactiveAttempts;
 import io.ssgovern.spring.clients.Statuses;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Refusal;
-import io.ssgovern.spring.threads.Current;
+import io.ssgovern.spring.threads.CallContextHolder;
 import java.net.InetSocketAddress;
 import java.net.URI;
+import java.net.URL;
 import java.util.Map;
 import java.util.function.ToIntFunction;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.gateway.filter.GatewayFilterChain;
 import org.springframework.cloud.gateway.filter.GlobalFilter;
 import org.springframework.cloud.gateway.filter.ReactiveLoadBalancerClientFilter;
@@ -36,7 +36,6 @@ import reactor.netty.Connection;
  * balancer and all later filters again. These end with the response's head. {@link GatewayHook}
  * cuts them.
  */
-@ConditionalOnClass(name = "org.springframework.cloud.gateway.filter.GlobalFilter")
 final class GatewayAttempts implements GlobalFilter, Ordered {
   /** The attribute with the call that opens a WebSocket. */
   static final String HANDSHAKE = GatewayAttempts.class.getName();
@@ -115,7 +114,8 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
     }
     return Mono.deferContextual(
         reactor -> {
-          OutsideCall call = new OutsideCall(follower, Current.context(reactor, CallContext.NONE));
+          ExternalCall call =
+              new ExternalCall(follower, CallContextHolder.context(reactor, CallContext.NONE));
           String method = String.valueOf(request.getMethod());
           String to = url.toString();
           return chain

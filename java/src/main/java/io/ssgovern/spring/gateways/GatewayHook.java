@@ -4,7 +4,6 @@ import io.ssgovern.spring.balancer.Endpoint;
 import io.ssgovern.spring.balancer.Forwarding;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.clients.ReactiveAttempts;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.loadbalancer.Response;
 import org.springframework.cloud.gateway.filter.GatewayFilterChain;
@@ -18,7 +17,6 @@ import org.springframework.web.server.ServerWebExchange;
 import reactor.core.publisher.Mono;
 
 /** Adds the balancer's headers and time-out to the requests that the reactive gateway forwards. */
-@ConditionalOnClass(name = "org.springframework.cloud.gateway.filter.GlobalFilter")
 final class GatewayHook implements GlobalFilter, Ordered {
   @Override
   public int getOrder() {

@@ -9,7 +9,6 @@ import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
 import java.io.UncheckedIOException;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.loadbalancer.CompletionContext;
 import org.springframework.cloud.client.loadbalancer.LoadBalancerLifecycle;
@@ -23,7 +22,6 @@ import org.springframework.web.servlet.ModelAndView;
 import org.springframework.web.servlet.function.ServerResponse;
 
 /** Reports the outcomes of the Web MVC gateway's calls, and writes the answers of rules. */
-@ConditionalOnClass(name = "org.springframework.cloud.gateway.server.mvc.filter.HttpHeadersFilter")
 final class MvcGatewayCalls
     implements LoadBalancerLifecycle<Object, Object, ServiceInstance>,
         HandlerExceptionResolver,

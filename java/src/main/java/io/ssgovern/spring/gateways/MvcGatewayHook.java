@@ -9,7 +9,6 @@ import jakarta.servlet.ServletException;
 import jakarta.servlet.ServletRequest;
 import jakarta.servlet.ServletResponse;
 import java.io.IOException;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.cloud.gateway.server.mvc.filter.HttpHeadersFilter;
 import org.springframework.core.annotation.Order;
 import org.springframework.http.HttpHeaders;
@@ -21,7 +20,6 @@ import org.springframework.web.servlet.function.ServerRequest;
  * <p>That server hides the chosen instance from its filters. But it shows the request's attributes
  * to the balancer, so each request gets an attribute in which the balancer leaves its choice.
  */
-@ConditionalOnClass(name = "org.springframework.cloud.gateway.server.mvc.filter.HttpHeadersFilter")
 @Order(ServerHook.EARLY)
 final class MvcGatewayHook implements Filter, HttpHeadersFilter.RequestHttpHeadersFilter {
   @Override

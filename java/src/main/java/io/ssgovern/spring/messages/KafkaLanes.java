@@ -1,6 +1,7 @@
 package io.ssgovern.spring.messages;
 
-import io.ssgovern.spring.threads.Current;
+import io.ssgovern.spring.internals.LibraryInternals;
+import io.ssgovern.spring.threads.CallContextHolder;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -15,7 +16,6 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.header.Headers;
 import org.springframework.aop.framework.Advised;
 import org.springframework.aop.framework.ProxyFactory;
-import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.core.env.Environment;
 import org.springframework.kafka.config.AbstractKafkaListenerContainerFactory;
@@ -46,6 +46,7 @@ public final class KafkaLanes extends MessageHook {
   public KafkaLanes(ListableBeanFactory beans, Environment environment) {
     super(
         beans,
+        LibraryInternals.KAFKA_INTERCEPTORS,
         AbstractKafkaListenerContainerFactory.class,
         AbstractMessageListenerContainer.class,
         KafkaListenerEndpointRegistry.class);
@@ -81,7 +82,7 @@ public final class KafkaLanes extends MessageHook {
     Object own = read(bean, field, type);
     if (!(own instanceof Advised && ((Advised) own).indexOf(receiving) >= 0)) {
       Object both = proxy(type, own == null ? otherwise : own, receiving);
-      new DirectFieldAccessor(bean).setPropertyValue(field, both);
+      internals.write(bean, field, both);
     }
   }
 
@@ -94,13 +95,13 @@ public final class KafkaLanes extends MessageHook {
           given instanceof Iterable ? (Iterable<?>) given : Collections.singleton(given)) {
         records.add(mapOf(((ConsumerRecord<?, ?>) each).headers()));
       }
-      Current.swap(headers.toReceive(records));
+      CallContextHolder.swap(headers.toReceive(records));
     }
     try {
       return call.proceed();
     } finally {
       if ("afterRecord".equals(method) || "clearThreadState".equals(method)) {
-        Current.swap(null);
+        CallContextHolder.swap(null);
       }
     }
   }

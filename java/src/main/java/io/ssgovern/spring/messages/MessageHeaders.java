@@ -4,7 +4,7 @@ import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.records.Trace;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.settings.Settings;
-import io.ssgovern.spring.threads.Current;
+import io.ssgovern.spring.threads.CallContextHolder;
 import java.nio.charset.StandardCharsets;
 import java.util.Collections;
 import java.util.LinkedHashMap;
@@ -39,12 +39,12 @@ final class MessageHeaders {
     Map<String, String> headers = new LinkedHashMap<>();
     headers.put("ssg-caller", caller);
     if (text(own, LANE).isEmpty()) {
-      CallContext context = Current.context();
+      CallContext context = CallContextHolder.context();
       headers.put(BAGGAGE, context.baggageWith(text(own, BAGGAGE)));
       // Tracing libraries replace the baggage with their own.
       headers.put(LANE, context.lane);
     }
-    Trace span = Current.context().span;
+    Trace span = CallContextHolder.context().span;
     if (span != null && !span.isForeign() && text(own, TRACE).isEmpty()) {
       headers.put(TRACE, span.header());
       headers.put(TRACE_STATE, span.state);

@@ -1,10 +1,9 @@
 package io.ssgovern.spring.messages;
 
+import io.ssgovern.spring.internals.LibraryInternals;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.aop.framework.AopProxyUtils;
-import org.springframework.beans.DirectFieldAccessor;
-import org.springframework.beans.InvalidPropertyException;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.context.SmartLifecycle;
@@ -16,11 +15,15 @@ import org.springframework.context.SmartLifecycle;
 abstract class MessageHook implements BeanPostProcessor, SmartLifecycle {
   static final Log LOG = LogFactory.getLog(MessageHook.class);
 
+  final LibraryInternals internals;
+
   private final ListableBeanFactory beans;
   private final Class<?>[] types;
   private volatile boolean isRunning;
 
-  MessageHook(ListableBeanFactory beans, Class<?>... types) {
+  MessageHook(ListableBeanFactory beans, LibraryInternals internals, Class<?>... types) {
+    this.internals = internals;
+    internals.check();
     this.beans = beans;
     this.types = types;
   }
@@ -33,7 +36,7 @@ abstract class MessageHook implements BeanPostProcessor, SmartLifecycle {
     try {
       Object target = AopProxyUtils.getSingletonTarget(bean);
       hook(target == null ? bean : target, name);
-    } catch (InvalidPropertyException | LinkageError e) {
+    } catch (IllegalStateException | IllegalArgumentException | LinkageError e) {
       LOG.warn("the messages of " + name + " lose their lane: its library's version is unknown", e);
     }
     return bean;
@@ -65,7 +68,7 @@ abstract class MessageHook implements BeanPostProcessor, SmartLifecycle {
   }
 
   /** For a property that has a setter, but no public getter in some version of its library. */
-  static <T> T read(Object bean, String field, Class<T> type) {
-    return type.cast(new DirectFieldAccessor(bean).getPropertyValue(field));
+  final <T> T read(Object bean, String field, Class<T> type) {
+    return type.cast(internals.read(bean, field));
   }
 }

@@ -1,9 +1,10 @@
 package io.ssgovern.spring.messages;
 
 import io.ssgovern.spring.calls.CallContext;
-import io.ssgovern.spring.threads.Current;
-import java.lang.reflect.Method;
+import io.ssgovern.spring.internals.LibraryInternals;
+import io.ssgovern.spring.threads.CallContextHolder;
 import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Collection;
 import java.util.Collections;
 import java.util.List;
@@ -21,11 +22,9 @@ import org.springframework.amqp.rabbit.core.RabbitTemplate;
 import org.springframework.amqp.rabbit.listener.AbstractMessageListenerContainer;
 import org.springframework.amqp.rabbit.listener.RabbitListenerEndpointRegistry;
 import org.springframework.amqp.rabbit.listener.adapter.AbstractAdaptableMessageListener;
-import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.core.env.Environment;
 import org.springframework.util.ObjectUtils;
-import org.springframework.util.ReflectionUtils;
 
 /**
  * Passes the lane through the messages of Spring AMQP.
@@ -43,6 +42,7 @@ public final class RabbitLanes extends MessageHook {
   public RabbitLanes(ListableBeanFactory beans, Environment environment) {
     super(
         beans,
+        LibraryInternals.RABBIT_ADVICE,
         RabbitTemplate.class,
         AbstractRabbitListenerContainerFactory.class,
         AbstractMessageListenerContainer.class,
@@ -69,10 +69,7 @@ public final class RabbitLanes extends MessageHook {
     } else if (bean instanceof AbstractMessageListenerContainer) {
       if (prepend(bean, "adviceChain", Advice[].class, receiving)) {
         // A container that is initialized has already built its proxy from the chain.
-        Method rebuild =
-            ReflectionUtils.findMethod(bean.getClass(), "initializeProxy", Object.class);
-        ReflectionUtils.makeAccessible(rebuild);
-        ReflectionUtils.invokeMethod(rebuild, bean, read(bean, "delegate", Object.class));
+        internals.call(bean, "initializeProxy", read(bean, "delegate", Object.class));
       }
       hook(read(bean, "messageListener", Object.class), name);
     } else if (bean instanceof AbstractAdaptableMessageListener) {
@@ -81,7 +78,7 @@ public final class RabbitLanes extends MessageHook {
   }
 
   /** Returns false if the array already has the element. */
-  private static <T> boolean prepend(Object bean, String field, Class<T[]> type, T ours) {
+  private <T> boolean prepend(Object bean, String field, Class<T[]> type, T ours) {
     T[] own = read(bean, field, type);
     if (ObjectUtils.containsElement(own, ours)) {
       return false;
@@ -90,7 +87,7 @@ public final class RabbitLanes extends MessageHook {
     if (own != null) {
       Collections.addAll(both, own);
     }
-    new DirectFieldAccessor(bean).setPropertyValue(field, both);
+    internals.write(bean, field, Arrays.copyOf(both.toArray(), both.size(), type));
     return true;
   }
 
@@ -104,11 +101,11 @@ public final class RabbitLanes extends MessageHook {
     for (Object each : given instanceof List ? (List<?>) given : Collections.singleton(given)) {
       messages.add(((Message) each).getMessageProperties().getHeaders());
     }
-    CallContext before = Current.swap(headers.toReceive(messages));
+    CallContext before = CallContextHolder.swap(headers.toReceive(messages));
     try {
       return call.proceed();
     } finally {
-      Current.swap(before);
+      CallContextHolder.swap(before);
     }
   }
 

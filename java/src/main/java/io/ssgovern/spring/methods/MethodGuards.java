@@ -2,17 +2,16 @@ package io.ssgovern.spring.methods;
 
 import io.ssgovern.spring.CallRefusedException;
 import io.ssgovern.spring.Guarded;
-import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.GuardedCall;
-import io.ssgovern.spring.guards.Waits;
 import io.ssgovern.spring.methods.GuardedMethod.Shape;
-import io.ssgovern.spring.nodes.Followed;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.nodes.Subscription;
 import io.ssgovern.spring.records.SentCall;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
-import io.ssgovern.spring.threads.Current;
+import io.ssgovern.spring.threads.CallContextHolder;
+import io.ssgovern.spring.threads.Waits;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
 import java.util.Map;
@@ -53,18 +52,22 @@ final class MethodGuards implements MethodInterceptor {
   @Override
   public Object invoke(MethodInvocation invocation) throws Throwable {
     GuardedMethod method = methodOf(invocation);
-    Followed followed = follower.get().follow(method.name);
+    Subscription subscription = follower.get().follow(method.name);
     if (method.shape == Shape.PLAIN) {
-      return callBlocking(method, followed, invocation);
+      return callBlocking(method, subscription, invocation);
     }
-    CallContext ofThread = Current.context();
+    CallContext ofThread = CallContextHolder.context();
     Flux<Object> results =
-        Balancer.ready(followed)
+        subscription
+            .whenReady()
             .thenMany(
                 Flux.deferContextual(
                     view ->
                         callReactive(
-                            method, followed, invocation, Current.context(view, ofThread))));
+                            method,
+                            subscription,
+                            invocation,
+                            CallContextHolder.context(view, ofThread))));
     if (method.shape == Shape.FLUX) {
       return results;
     }
@@ -73,13 +76,14 @@ final class MethodGuards implements MethodInterceptor {
         : results.singleOrEmpty().toFuture();
   }
 
-  private Object callBlocking(GuardedMethod method, Followed followed, MethodInvocation invocation)
+  private Object callBlocking(
+      GuardedMethod method, Subscription subscription, MethodInvocation invocation)
       throws Throwable {
     boolean mayWait = !Schedulers.isInNonBlockingThread();
     if (mayWait) {
-      followed.ready.join();
+      subscription.awaitReady();
     }
-    GuardedCall call = begin(method, followed, Current.context());
+    GuardedCall call = begin(method, subscription, CallContextHolder.context());
     if (mayWait) {
       Waits.block(call);
     } else {
@@ -102,8 +106,11 @@ final class MethodGuards implements MethodInterceptor {
    * Each subscription is a call. It ends before its subscriber, which may retry, has the signal.
    */
   private Flux<Object> callReactive(
-      GuardedMethod method, Followed followed, MethodInvocation invocation, CallContext context) {
-    GuardedCall call = begin(method, followed, context);
+      GuardedMethod method,
+      Subscription subscription,
+      MethodInvocation invocation,
+      CallContext context) {
+    GuardedCall call = begin(method, subscription, context);
     Mono<Void> admitted = Waits.reactive(call);
     if (method.shape == Shape.FUTURE && call.ticket() != null) {
       // Such a method may block before it returns its future.
@@ -111,7 +118,9 @@ final class MethodGuards implements MethodInterceptor {
     }
     AtomicBoolean hasAnswered = new AtomicBoolean();
     return admitted
-        .thenMany(Flux.defer(() -> Current.within(context, () -> run(method, call, invocation))))
+        .thenMany(
+            Flux.defer(
+                () -> CallContextHolder.within(context, () -> run(method, call, invocation))))
         .doOnNext(each -> hasAnswered.set(true))
         .doOnComplete(() -> call.end(200, null))
         .doOnError(error -> method.end(call, error))
@@ -144,7 +153,7 @@ final class MethodGuards implements MethodInterceptor {
         ((ProxyMethodInvocation) invocation).invocableClone());
   }
 
-  private GuardedCall begin(GuardedMethod method, Followed followed, CallContext context) {
+  private GuardedCall begin(GuardedMethod method, Subscription subscription, CallContext context) {
     Facts facts =
         new Facts(
             method.message, follower.get().caller.name, follower.get().caller.labels, context.lane);
@@ -153,7 +162,7 @@ final class MethodGuards implements MethodInterceptor {
             .get()
             .recorder
             .send(context.span, method.name, method.message, method.message.rpc(), context.lane);
-    return followed.block().begin(facts).recordedIn(record);
+    return subscription.block().begin(facts).recordedIn(record);
   }
 
   /** The rule's own answer comes first, because an operator has chosen it for this occasion. */

@@ -1,6 +1,6 @@
 package io.ssgovern.spring.methods;
 
-import io.ssgovern.spring.guards.Fallbacks;
+import io.ssgovern.spring.balancer.Fallbacks;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;

@@ -2,7 +2,6 @@ package io.ssgovern.spring.nodes;
 
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.Target;
-import io.ssgovern.spring.guards.HttpProbes;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.records.Kind;
 import io.ssgovern.spring.records.Recorder;
@@ -25,7 +24,6 @@ import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.CopyOnWriteArrayList;
 import java.util.concurrent.ScheduledExecutorService;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
@@ -50,7 +48,7 @@ public final class Follower implements AutoCloseable {
   public final Target.Caller caller;
 
   /** The lanes and limits of the requests that this service receives. */
-  public final Followed own;
+  public final Subscription own;
 
   /** Whether the last poll has reached no node. */
   public volatile boolean isCutOff;
@@ -65,11 +63,9 @@ public final class Follower implements AutoCloseable {
 
   private final DiskCache cache;
   private final Catalog catalog;
-  private final Map<String, Followed> followed = new ConcurrentHashMap<>();
+  private final Map<String, Subscription> followed = new ConcurrentHashMap<>();
   private final ThreadPoolExecutor threads = Daemons.pool("ssgovern-task");
-  private final ScheduledExecutorService timer =
-      new ScheduledThreadPoolExecutor(
-          1, Daemons.named("ssgovern-timer"), new ThreadPoolExecutor.DiscardPolicy());
+  private final ScheduledExecutorService timer = Daemons.timer("ssgovern-timer");
   private final List<Consumer<Target>> listeners = new CopyOnWriteArrayList<>();
   private volatile String obstacle = "no node has answered its poll yet";
   private boolean hasWarnedOfOldNode;
@@ -89,15 +85,15 @@ public final class Follower implements AutoCloseable {
     this.caller = caller;
     this.cache = cache;
     catalog = new Catalog(nodes, settings.group(), cache);
-    own = caller.name.isEmpty() ? new Followed(this, "", true) : add(caller.name, true);
+    own = caller.name.isEmpty() ? new Subscription(this, "", true) : add(caller.name, true);
     poll.start();
     Runnable search = () -> threads.execute(this::respellCalled);
     timer.scheduleWithFixedDelay(search, SPELLINGS_S, SPELLINGS_S, TimeUnit.SECONDS);
   }
 
   /** Returns a service, which is followed from its first use on. */
-  public Followed follow(String service) {
-    Followed found = followed.get(keyOf(service, false));
+  public Subscription follow(String service) {
+    Subscription found = followed.get(keyOf(service, false));
     return found == null ? add(service, false) : found;
   }
 
@@ -140,7 +136,7 @@ public final class Follower implements AutoCloseable {
     }
   }
 
-  void onRulesChanged(Followed service) {
+  void onRulesChanged(Subscription service) {
     listeners.forEach(each -> each.accept(service.target));
   }
 
@@ -165,7 +161,7 @@ public final class Follower implements AutoCloseable {
   /** Returns a value that changes with the available instances of the followed services. */
   public Set<Object> available() {
     Set<Object> found = new HashSet<>();
-    for (Followed each : followed.values()) {
+    for (Subscription each : followed.values()) {
       for (Target.Instance one : Target.only(each.target.instances, any -> any.healthy)) {
         found.add(Arrays.asList(each.service, one.id, one.host, one.port, one.labels));
       }
@@ -177,7 +173,7 @@ public final class Follower implements AutoCloseable {
     return (isOwn ? "own " : "called ") + service;
   }
 
-  private synchronized Followed add(String service, boolean isOwn) {
+  private synchronized Subscription add(String service, boolean isOwn) {
     String key = keyOf(service, isOwn);
     if (!followed.containsKey(key)) {
       if (followed.size() >= SERVICES_MAX) {
@@ -186,7 +182,7 @@ public final class Follower implements AutoCloseable {
         // A node would reject every poll that has it, and with it all other services.
         throw new IllegalArgumentException("no service has a name this long");
       }
-      Followed added = new Followed(this, service, isOwn);
+      Subscription added = new Subscription(this, service, isOwn);
       timer.schedule(() -> stopWaiting(added), FIRST_LIST_S, TimeUnit.SECONDS);
       followed.put(key, added);
       if (isCutOff) {
@@ -197,13 +193,16 @@ public final class Follower implements AutoCloseable {
     return followed.get(key);
   }
 
-  private void stopWaiting(Followed each) {
-    restore(each);
-    each.ready.complete(null);
+  private void stopWaiting(Subscription each) {
+    try {
+      restore(each);
+    } finally {
+      each.ready.complete(null);
+    }
   }
 
   /** Uses the disk cache for a service that no node has sent. */
-  private void restore(Followed each) {
+  private void restore(Subscription each) {
     synchronized (each) {
       if (each.ready.isDone() || each.target != Target.UNKNOWN || !each.tag.isEmpty()) {
         return;
@@ -223,7 +222,7 @@ public final class Follower implements AutoCloseable {
   }
 
   /** Lets calls proceed; for a name without instances, after looking for another spelling. */
-  private void release(Followed each) {
+  private void release(Subscription each) {
     if (each.isOwn) {
       // The registration waits for this service, and then looks for an obstacle.
       setObstacle("");
@@ -237,15 +236,15 @@ public final class Follower implements AutoCloseable {
 
   /** The name of a block never has instances, and would have every process list all services. */
   private void respellCalled() {
-    List<Followed> called = new ArrayList<>(followed.values());
-    called.removeIf(Followed::isOnlyBlock);
+    List<Subscription> called = new ArrayList<>(followed.values());
+    called.removeIf(Subscription::isOnlyBlock);
     respell(called);
   }
 
-  private void respell(List<Followed> services) {
+  private void respell(List<Subscription> services) {
     List<String> names = null;
-    for (Followed each : services) {
-      Followed known = each.respelled;
+    for (Subscription each : services) {
+      Subscription known = each.respelled;
       if (each.isOwn || each.hadInstances || known != null && known.hadInstances) {
         continue;
       }
@@ -272,7 +271,7 @@ public final class Follower implements AutoCloseable {
       return null;
     }
     List<Object> asked = new ArrayList<>();
-    for (Followed each : followed.values()) {
+    for (Subscription each : followed.values()) {
       asked.add(
           Json.object(
               "service",
@@ -322,7 +321,7 @@ public final class Follower implements AutoCloseable {
 
   private void apply(Json sent) {
     String key = keyOf(sent.text("service"), sent.flag("own"));
-    Followed each = followed.get(key);
+    Subscription each = followed.get(key);
     Json service = Deltas.whole(each.listed, sent);
     if (service == null) {
       LOG.warn("asking for the whole list of " + each.service + ", as its changes do not fit");

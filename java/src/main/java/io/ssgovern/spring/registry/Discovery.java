@@ -1,9 +1,8 @@
 package io.ssgovern.spring.registry;
 
-import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.balancer.Endpoint;
-import io.ssgovern.spring.nodes.Followed;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.nodes.Subscription;
 import java.util.Collections;
 import java.util.List;
 import java.util.stream.Collectors;
@@ -44,9 +43,9 @@ public final class Discovery implements DiscoveryClient {
   }
 
   private List<ServiceInstance> available(String service) {
-    Followed followed = follower.follow(service);
-    followed.ready.join();
-    return followed.now().instances.stream()
+    Subscription subscription = follower.follow(service);
+    subscription.awaitReady();
+    return subscription.now().instances.stream()
         .filter(each -> each.healthy)
         .map(each -> new Endpoint(service, each, Collections.emptyMap()))
         .collect(Collectors.toList());
@@ -82,7 +81,7 @@ public final class Discovery implements DiscoveryClient {
 
     @Override
     public Flux<ServiceInstance> getInstances(String service) {
-      return Flux.defer(() -> Balancer.ready(blocking.follower.follow(service)).flux())
+      return Flux.defer(() -> blocking.follower.follow(service).whenReady().flux())
           .thenMany(Flux.defer(() -> Flux.fromIterable(blocking.available(service))));
     }
 

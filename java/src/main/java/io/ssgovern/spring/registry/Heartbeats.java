@@ -3,7 +3,6 @@ package io.ssgovern.spring.registry;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.runtime.Daemons;
 import io.ssgovern.spring.settings.Libraries;
-import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.TimeUnit;
 import org.apache.commons.logging.Log;
@@ -28,8 +27,7 @@ public final class Heartbeats implements ApplicationListener<ApplicationReadyEve
 
   private final ApplicationContext context;
   private final Follower follower;
-  private final ScheduledExecutorService timer =
-      Executors.newSingleThreadScheduledExecutor(Daemons.named("ssgovern-heartbeat"));
+  private final ScheduledExecutorService timer = Daemons.timer("ssgovern-heartbeat");
   private Object published;
   private int unchanged;
 
@@ -48,7 +46,7 @@ public final class Heartbeats implements ApplicationListener<ApplicationReadyEve
   private void beat() {
     try {
       if (context.containsBean(Libraries.LOCATOR) || context.containsBean(ADMIN)) {
-        follower.names().forEach(each -> follower.follow(each).ready.join());
+        follower.names().forEach(each -> follower.follow(each).awaitReady());
       }
     } catch (RuntimeException e) {
       LOG.warn("cannot follow every service: " + e.getMessage());

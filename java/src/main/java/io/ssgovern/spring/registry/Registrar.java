@@ -9,8 +9,8 @@ import io.ssgovern.spring.nodes.Lease;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.runtime.Daemons;
-import io.ssgovern.spring.settings.Leftovers;
-import io.ssgovern.spring.settings.Slips;
+import io.ssgovern.spring.settings.LegacySettings;
+import io.ssgovern.spring.settings.SettingWarnings;
 import io.ssgovern.spring.tracing.TracingAgent;
 import java.io.IOException;
 import java.time.Duration;
@@ -18,9 +18,7 @@ import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ScheduledExecutorService;
 import java.util.concurrent.ScheduledFuture;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.ThreadLocalRandom;
-import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
@@ -68,9 +66,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   private final Follower follower;
   private final String instances;
   private final Lease lease;
-  private final ScheduledExecutorService timer =
-      new ScheduledThreadPoolExecutor(
-          1, Daemons.named("ssgovern-lease"), new ThreadPoolExecutor.DiscardPolicy());
+  private final ScheduledExecutorService timer = Daemons.timer("ssgovern-lease");
 
   /** Held by join and leave. The lock on this is shorter, so that renewals go on in a drain. */
   private final Object changing = new Object();
@@ -136,9 +132,9 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   }
 
   private void start(Environment environment) {
-    Leftovers.warnings(context).forEach(LOG::warn);
-    Slips.ofGateway(environment).forEach(LOG::warn);
-    Slips.warnings(environment).forEach(LOG::warn);
+    LegacySettings.warnings(context).forEach(LOG::warn);
+    SettingWarnings.ofGateway(environment).forEach(LOG::warn);
+    SettingWarnings.warnings(environment).forEach(LOG::warn);
     if (!settings.register() || !environment.getProperty(AUTOMATIC, Boolean.class, true)) {
       return;
     } else if (instance.servedPort() <= 0) {
@@ -185,7 +181,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       throw new IllegalStateException("set spring.application.name, or ssgovern.register=false");
     }
     // The first request must find the lanes that it may enter.
-    follower.own.ready.join();
+    follower.own.awaitReady();
     instance.describeManagement();
     context.publishEvent(new InstancePreRegisteredEvent(this, instance));
     synchronized (changing) {

@@ -2,7 +2,7 @@ package io.ssgovern.spring.reporting;
 
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.records.Lines;
-import io.ssgovern.spring.threads.Current;
+import io.ssgovern.spring.threads.CallContextHolder;
 import io.ssgovern.spring.tracing.TracingAgent;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.core.env.Environment;
@@ -20,7 +20,7 @@ interface LogTap {
 
   /** Returns the request of this thread. */
   static Lines.Origin origin() {
-    CallContext context = Current.context();
+    CallContext context = CallContextHolder.context();
     return new Lines.Origin(context.span, context.lane);
   }
 

@@ -26,7 +26,6 @@ import org.springframework.boot.context.event.ApplicationStartedEvent;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.ApplicationEvent;
 import org.springframework.context.ApplicationListener;
-import org.springframework.context.annotation.Lazy;
 import org.springframework.util.ClassUtils;
 
 /**
@@ -36,7 +35,6 @@ import org.springframework.util.ClassUtils;
  * and two at the end. It sends nothing before the process knows its port, so that the process has
  * one name.
  */
-@Lazy(false)
 final class Reporter implements ApplicationListener<ApplicationEvent>, AutoCloseable {
   private static final Log LOG = LogFactory.getLog(Reporter.class);
   private static final double TICK_S = 1;

@@ -1,8 +1,8 @@
 package io.ssgovern.spring.sentinel;
 
+import io.ssgovern.spring.internals.LibraryInternals;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
-import java.lang.reflect.Field;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Method;
 import java.lang.reflect.Proxy;
@@ -17,7 +17,6 @@ import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.beans.BeanWrapper;
 import org.springframework.beans.BeanWrapperImpl;
-import org.springframework.beans.DirectFieldAccessor;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.FactoryBean;
 import org.springframework.beans.factory.config.BeanPostProcessor;
@@ -58,9 +57,10 @@ final class SentinelHandover
   };
 
   private final BeanFactory beans;
-  private final Map<String, Sieve> sieves = new ConcurrentHashMap<>();
+  private final Map<String, FilteringConverter> filters = new ConcurrentHashMap<>();
 
   SentinelHandover(BeanFactory beans) {
+    LibraryInternals.SENTINEL_SOURCES.check();
     this.beans = beans;
   }
 
@@ -69,12 +69,13 @@ final class SentinelHandover
     if (bean instanceof FactoryBean && name.endsWith("-sentinel-nacos-datasource")) {
       BeanWrapper factory = new BeanWrapperImpl(bean);
       Class<?>[] types = {factory.getPropertyType("converter")};
-      Sieve sieve =
-          new Sieve(name, factory.getPropertyValue("converter"), beans.getBean(Follower.class));
-      sieves.put(name, sieve);
+      FilteringConverter filter =
+          new FilteringConverter(
+              name, factory.getPropertyValue("converter"), beans.getBean(Follower.class));
+      filters.put(name, filter);
       factory.setPropertyValue(
-          "converter", Proxy.newProxyInstance(types[0].getClassLoader(), types, sieve));
-      sieve.follower.listen(target -> sieve.follower.later(0, sieve::reload));
+          "converter", Proxy.newProxyInstance(types[0].getClassLoader(), types, filter));
+      filter.follower.listen(target -> filter.follower.later(0, filter::reload));
     }
     return bean;
   }
@@ -82,10 +83,10 @@ final class SentinelHandover
   /** Spring also passes the data source that a factory creates, under the factory's name. */
   @Override
   public Object postProcessAfterInitialization(Object bean, String name) {
-    Sieve sieve = sieves.get(name);
-    if (sieve != null && !(bean instanceof FactoryBean)) {
-      sieve.property = call(bean, "getProperty");
-      sieve.store();
+    FilteringConverter filter = filters.get(name);
+    if (filter != null && !(bean instanceof FactoryBean)) {
+      filter.property = call(bean, "getProperty");
+      filter.store();
     }
     return bean;
   }
@@ -94,18 +95,13 @@ final class SentinelHandover
   @Override
   public void onApplicationEvent(ApplicationReadyEvent event) {
     for (String manager : MANAGERS) {
-      Field field =
-          sieves.isEmpty() || !ClassUtils.isPresent(manager, null)
+      LibraryInternals internals = LibraryInternals.SENTINEL_SOURCES;
+      Object property =
+          filters.isEmpty() || !ClassUtils.isPresent(manager, null)
               ? null
-              : ReflectionUtils.findField(
-                  ClassUtils.resolveClassName(manager, null), "currentProperty");
-      if (field == null) {
-        continue;
-      }
-      ReflectionUtils.makeAccessible(field);
-      Object property = ReflectionUtils.getField(field, null);
-      boolean hasRules = new DirectFieldAccessor(property).getPropertyValue("value") != null;
-      if (hasRules && sieves.values().stream().noneMatch(each -> each.property == property)) {
+              : internals.read(ClassUtils.resolveClassName(manager, null), "currentProperty");
+      boolean hasRules = property != null && internals.read(property, "value") != null;
+      if (hasRules && filters.values().stream().noneMatch(each -> each.property == property)) {
         LOG.warn(
             ClassUtils.getShortName(manager)
                 + " has a data source that the starter cannot filter. If it reads ss-govern's"
@@ -125,7 +121,7 @@ final class SentinelHandover
   }
 
   /** Stands in for the converter of one data source. */
-  private static final class Sieve implements InvocationHandler {
+  private static final class FilteringConverter implements InvocationHandler {
     final Follower follower;
 
     /** Holds the rules of the data source. Null while that is starting. */
@@ -140,7 +136,7 @@ final class SentinelHandover
     private String received;
     private String passed;
 
-    Sieve(String source, Object converter, Follower follower) {
+    FilteringConverter(String source, Object converter, Follower follower) {
       this.source = source;
       this.converter = converter;
       this.follower = follower;
@@ -205,8 +201,10 @@ final class SentinelHandover
 
   private static Object call(Object target, String name, Object... arguments) {
     Class<?>[] types = Stream.of(arguments).map(each -> Object.class).toArray(Class<?>[]::new);
-    Method method = ClassUtils.getMethod(target.getClass(), name, types);
-    ReflectionUtils.makeAccessible(method);
+    // Through its interface, because the class of a converter may not be public.
+    Method method =
+        ClassUtils.getInterfaceMethodIfPossible(
+            ClassUtils.getMethod(target.getClass(), name, types), target.getClass());
     return ReflectionUtils.invokeMethod(method, target, arguments);
   }
 }

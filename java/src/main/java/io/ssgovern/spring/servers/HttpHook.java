@@ -44,7 +44,7 @@ abstract class HttpHook extends ServerHook {
   }
 
   /** Starts a request, which the hook must release and count. */
-  final Arrival arrive(Facts.Message request, String contextPath) {
+  final IncomingRequest arrive(Facts.Message request, String contextPath) {
     Facts.Message mapped = request.mapped(contextPath);
     return arrive(
         request, mapped, management != null && management.matcher(mapped.mappedPath()).matches());

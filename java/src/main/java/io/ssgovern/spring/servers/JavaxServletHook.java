@@ -3,13 +3,13 @@ package io.ssgovern.spring.servers;
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.GuardedCall;
-import io.ssgovern.spring.guards.Waits;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.threads.CallContextHolder;
 import io.ssgovern.spring.threads.CallableLanes;
-import io.ssgovern.spring.threads.Current;
+import io.ssgovern.spring.threads.Waits;
 import java.io.IOException;
 import java.util.Collections;
 import javax.servlet.AsyncEvent;
@@ -21,12 +21,10 @@ import javax.servlet.ServletRequest;
 import javax.servlet.ServletResponse;
 import javax.servlet.http.HttpServletRequest;
 import javax.servlet.http.HttpServletResponse;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.core.annotation.Order;
 import org.springframework.core.env.Environment;
 
 /** Applies lanes and limits to a servlet request, and counts it, under Spring 5. */
-@ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
 @Order(ServerHook.EARLY)
 final class JavaxServletHook extends HttpHook implements Filter {
   JavaxServletHook(
@@ -52,11 +50,11 @@ final class JavaxServletHook extends HttpHook implements Filter {
                     ? Collections.emptyList()
                     : Collections.list(request.getHeaders(name)));
     HttpServletResponse response = (HttpServletResponse) plainResponse;
-    Arrival arrival = arrive(message, request.getContextPath());
-    Ending ending = new Ending(arrival, request, response);
-    CallContext before = Current.swap(CallableLanes.follow(request, arrival.context));
+    IncomingRequest incoming = arrive(message, request.getContextPath());
+    Ending ending = new Ending(incoming, request, response);
+    CallContext before = CallContextHolder.swap(CallableLanes.follow(request, incoming.context));
     try {
-      if (arrival.guarded == null || passes(arrival.guarded, response)) {
+      if (incoming.guarded == null || passes(incoming.guarded, response)) {
         chain.doFilter(request, response);
       }
     } catch (ServletException | IOException | RuntimeException | Error e) {
@@ -64,7 +62,7 @@ final class JavaxServletHook extends HttpHook implements Filter {
       ending.fail(e);
       throw e;
     } finally {
-      Current.swap(before);
+      CallContextHolder.swap(before);
       ending.readRoute();
       if (request.isAsyncStarted()) {
         request.getAsyncContext().addListener(ending);
@@ -89,13 +87,13 @@ final class JavaxServletHook extends HttpHook implements Filter {
 
   /** An asynchronous request keeps its place until it completes, also after an error. */
   private static final class Ending implements AsyncListener {
-    private final Arrival arrival;
+    private final IncomingRequest incoming;
     private final HttpServletRequest request;
     private final HttpServletResponse response;
     private volatile String route;
 
-    Ending(Arrival arrival, HttpServletRequest request, HttpServletResponse response) {
-      this.arrival = arrival;
+    Ending(IncomingRequest incoming, HttpServletRequest request, HttpServletResponse response) {
+      this.incoming = incoming;
       this.request = request;
       this.response = response;
     }
@@ -106,13 +104,13 @@ final class JavaxServletHook extends HttpHook implements Filter {
     }
 
     void fail(Throwable thrown) {
-      arrival.raised(thrown);
+      incoming.raised(thrown);
       end(statusAfter(thrown, response.isCommitted(), response.getStatus()));
     }
 
     void end(int status) {
-      arrival.release();
-      arrival.count(status, route);
+      incoming.release();
+      incoming.count(status, route);
     }
 
     @Override

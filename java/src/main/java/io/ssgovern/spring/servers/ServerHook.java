@@ -34,16 +34,17 @@ public abstract class ServerHook {
    * @param isBuiltIn whether it is a health check or a scrape, which no overload may fail and which
    *     is not counted
    */
-  protected final Arrival arrive(Facts.Message request, Facts.Message named, boolean isBuiltIn) {
+  protected final IncomingRequest arrive(
+      Facts.Message request, Facts.Message named, boolean isBuiltIn) {
     TracingAgent.markRequest(registrar.registeredId, follower.recorder.isOn());
     CallContext context =
         follower.own.now().admit(follower.caller, request, trustsLane, Target.RANDOM);
     if (isBuiltIn) {
-      return new Arrival(context, null, ServedCall.NONE);
+      return new IncomingRequest(context, null, ServedCall.NONE);
     }
     ServedCall record = follower.recorder.serve(request, context.lane, context.attempt);
     Guard guard = follower.own.callee().guard;
-    return new Arrival(
+    return new IncomingRequest(
         context.under(record.span()),
         guard.hasLimits() ? guard.begin(CallContext.factsOf(named, context.lane)) : null,
         record);

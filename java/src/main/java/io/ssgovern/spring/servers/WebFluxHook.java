@@ -5,14 +5,13 @@ import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.GuardedCall;
 import io.ssgovern.spring.clients.Statuses;
-import io.ssgovern.spring.guards.Waits;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.threads.Waits;
 import java.net.InetSocketAddress;
 import java.util.function.ToIntFunction;
-import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.core.annotation.Order;
 import org.springframework.core.env.Environment;
 import org.springframework.http.server.reactive.ServerHttpRequest;
@@ -23,7 +22,6 @@ import org.springframework.web.server.WebFilterChain;
 import reactor.core.publisher.Mono;
 
 /** Applies lanes and limits to a reactive request, and counts it. */
-@ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.REACTIVE)
 @Order(ServerHook.EARLY)
 final class WebFluxHook extends HttpHook implements WebFilter {
   private static final String PATTERN =
@@ -53,11 +51,11 @@ final class WebFluxHook extends HttpHook implements WebFilter {
             request.getURI().getRawQuery(),
             peer == null ? "" : peer.getHostString(),
             name -> Balancer.valuesOf(request.getHeaders(), name));
-    Arrival arrival = arrive(message, request.getPath().contextPath().value());
-    GuardedCall call = arrival.guarded;
+    IncomingRequest incoming = arrive(message, request.getPath().contextPath().value());
+    GuardedCall call = incoming.guarded;
     if ("websocket".equalsIgnoreCase(request.getHeaders().getUpgrade())) {
       // A WebSocket's session is no latency, so only its handshake counts.
-      countAtCommit(arrival, exchange);
+      countAtCommit(incoming, exchange);
     }
     Mono<Void> served =
         call == null
@@ -65,34 +63,36 @@ final class WebFluxHook extends HttpHook implements WebFilter {
             : Waits.reactive(call).then(Mono.defer(() -> serve(call, exchange, chain)));
     ServerHttpResponse response = exchange.getResponse();
     return served
-        .doOnSuccess(none -> count(arrival, exchange, statusOf(response)))
-        .doOnCancel(() -> count(arrival, exchange, response.isCommitted() ? statusOf(response) : 0))
-        .doOnError(thrown -> onError(arrival, exchange, thrown))
-        .doFinally(signal -> arrival.release())
-        .contextWrite(each -> each.put(CallContext.class, arrival.context));
+        .doOnSuccess(none -> count(incoming, exchange, statusOf(response)))
+        .doOnCancel(
+            () -> count(incoming, exchange, response.isCommitted() ? statusOf(response) : 0))
+        .doOnError(thrown -> onError(incoming, exchange, thrown))
+        .doFinally(signal -> incoming.release())
+        .contextWrite(each -> each.put(CallContext.class, incoming.context));
   }
 
-  private static void onError(Arrival arrival, ServerWebExchange exchange, Throwable thrown) {
-    arrival.raised(thrown);
+  private static void onError(
+      IncomingRequest incoming, ServerWebExchange exchange, Throwable thrown) {
+    incoming.raised(thrown);
     ServerHttpResponse response = exchange.getResponse();
     if (response.isCommitted()) {
-      count(arrival, exchange, statusAfter(thrown, true, statusOf(response)));
+      count(incoming, exchange, statusAfter(thrown, true, statusOf(response)));
     } else {
       // The exception handlers, which choose the status, run after all filters.
-      countAtCommit(arrival, exchange);
+      countAtCommit(incoming, exchange);
     }
   }
 
-  private static void countAtCommit(Arrival arrival, ServerWebExchange exchange) {
+  private static void countAtCommit(IncomingRequest incoming, ServerWebExchange exchange) {
     ServerHttpResponse response = exchange.getResponse();
     response.beforeCommit(
-        () -> Mono.fromRunnable(() -> count(arrival, exchange, statusOf(response))));
+        () -> Mono.fromRunnable(() -> count(incoming, exchange, statusOf(response))));
   }
 
-  private static void count(Arrival arrival, ServerWebExchange exchange, int status) {
+  private static void count(IncomingRequest incoming, ServerWebExchange exchange, int status) {
     Object pattern =
         exchange.getAttributes().getOrDefault(PATTERN, exchange.getAttribute(OF_GATEWAY));
-    arrival.count(status, routeOf(exchange.getRequest().getPath().contextPath().value(), pattern));
+    incoming.count(status, routeOf(exchange.getRequest().getPath().contextPath().value(), pattern));
   }
 
   private static int statusOf(ServerHttpResponse response) {

@@ -40,17 +40,17 @@ public final class AsyncLanes implements BeanPostProcessor {
   }
 
   private static Object leave(MethodInvocation call) throws Throwable {
-    ((ProxyMethodInvocation) call).setUserAttribute(KEY, Current.context());
+    ((ProxyMethodInvocation) call).setUserAttribute(KEY, CallContextHolder.context());
     return call.proceed();
   }
 
   private static Object arrive(MethodInvocation call) throws Throwable {
     Object carried = ((ProxyMethodInvocation) call).getUserAttribute(KEY);
-    CallContext before = Current.swap((CallContext) carried);
+    CallContext before = CallContextHolder.swap((CallContext) carried);
     try {
       return call.proceed();
     } finally {
-      Current.swap(before);
+      CallContextHolder.swap(before);
     }
   }
 }

@@ -54,8 +54,8 @@ public final class BreakerLanes implements BeanPostProcessor {
   }
 
   private static <T> Supplier<T> carry(Supplier<T> work) {
-    CallContext context = Current.context();
-    return () -> Current.within(context == CallContext.NONE ? null : context, work);
+    CallContext context = CallContextHolder.context();
+    return () -> CallContextHolder.within(context == CallContext.NONE ? null : context, work);
   }
 
   private static final class Carrying implements CircuitBreaker {

@@ -36,11 +36,11 @@ public final class CallableLanes implements CallableProcessingInterceptor {
 
   @Override
   public <T> void preProcess(NativeWebRequest request, Callable<T> task) {
-    Current.swap(context);
+    CallContextHolder.swap(context);
   }
 
   @Override
   public <T> void postProcess(NativeWebRequest request, Callable<T> task, Object result) {
-    Current.swap(null);
+    CallContextHolder.swap(null);
   }
 }

@@ -6,11 +6,11 @@ import static org.junit.jupiter.api.Assertions.assertNotNull;
 import static org.junit.jupiter.api.Assertions.assertNull;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
-import io.ssgovern.spring.guards.Waits;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Rules;
 import io.ssgovern.spring.runtime.FakeRuntime;
+import io.ssgovern.spring.threads.Waits;
 import java.util.Collections;
 import java.util.concurrent.Callable;
 import java.util.concurrent.ExecutorService;

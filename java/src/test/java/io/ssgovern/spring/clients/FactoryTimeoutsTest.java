@@ -22,7 +22,10 @@ class FactoryTimeoutsTest {
         (request, body, execution) -> execution.execute(request, body);
     ClientHttpRequestInterceptor own =
         (request, body, execution) -> {
-          throw new IllegalStateException("" + (FactoryTimeouts.holderOf(execution) != null));
+          throw new IllegalStateException(
+              ""
+                  + FactoryTimeouts.isKnown(
+                      FactoryTimeouts.innermostFactory(FactoryTimeouts.holderOf(execution))));
         };
     template.setInterceptors(Arrays.asList(other, own, other));
     Executable call = () -> template.getForObject("http://orders/", String.class);

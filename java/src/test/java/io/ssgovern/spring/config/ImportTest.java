@@ -58,7 +58,7 @@ class ImportTest {
   private volatile int status = 200;
   private HttpServer node;
   private StandardEnvironment environment;
-  private Refresh refresh;
+  private ItemRefresher refresh;
 
   /** Its bean has a value that a copy lacks. */
   @ConfigurationProperties(prefix = "pool", ignoreUnknownFields = false)
@@ -194,7 +194,7 @@ class ImportTest {
     return items.get(name);
   }
 
-  private Imports load(String imports, Object... properties) {
+  private ImportedItems load(String imports, Object... properties) {
     Map<String, Object> all = Json.object(properties);
     Path file = cache.resolve("application.properties");
     assertDoesNotThrow(() -> Files.write(file, singleton("spring.config.import=" + imports)));
@@ -206,8 +206,8 @@ class ImportTest {
     ConfigurationPropertySources.attach(environment);
     RandomValuePropertySource.addToEnvironment(environment);
     ConfigDataEnvironmentPostProcessor.applyTo(environment);
-    new ImportLoading(0).load(environment);
-    return Imports.of(environment);
+    new ItemLoader(0).load(environment);
+    return ImportedItems.of(environment);
   }
 
   private String failure(String imports) {
@@ -216,14 +216,14 @@ class ImportTest {
 
   private void cacheAndLoseTheNode(String imports) {
     status = 200;
-    Imports loaded = load(imports);
+    ImportedItems loaded = load(imports);
     loaded.poll.store(loaded.used);
     status = 503;
   }
 
   private Pool start(String content, Object... properties) {
     publish("a.yaml", content);
-    final Imports imports = load("ssgovern:a.yaml,optional:ssgovern:b.yaml", properties);
+    final ImportedItems imports = load("ssgovern:a.yaml,optional:ssgovern:b.yaml", properties);
     context.setEnvironment(environment);
     context.register(
         Beans.class,
@@ -231,12 +231,12 @@ class ImportTest {
         ConfigurationPropertiesRebinderAutoConfiguration.class);
     AutoConfigurationPackages.register(context, "io.ssgovern.spring.config");
     context.refresh();
-    refresh = new Refresh(context, imports);
+    refresh = new ItemRefresher(context, imports);
     return context.getBean(Pool.class);
   }
 
   private ItemPoll.Report refreshed() throws IOException {
-    Imports imports = Imports.of(environment);
+    ImportedItems imports = ImportedItems.of(environment);
     Map<ItemImport, Item> used = imports.used;
     return refresh.apply(imports.poll.send(used, Duration.ZERO));
   }

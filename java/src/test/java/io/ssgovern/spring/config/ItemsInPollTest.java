@@ -83,7 +83,7 @@ class ItemsInPollTest {
 
   /** The settings that follow apply only after the items are read, as an item's own would. */
   private void createBeans(Object... later) {
-    new ImportLoading(0).load(environment);
+    new ItemLoader(0).load(environment);
     environment.getPropertySources().addFirst(new MapPropertySource("later", Json.object(later)));
     context.register(
         RefreshAutoConfiguration.class,
@@ -225,7 +225,7 @@ class ItemsInPollTest {
     node.failures.put("POST items", 503);
     final CompletableFuture<Void> loading =
         CompletableFuture.runAsync(
-            () -> new ImportLoading(TimeUnit.HOURS.toNanos(1)).load(environment));
+            () -> new ItemLoader(TimeUnit.HOURS.toNanos(1)).load(environment));
     node.awaitPolls("items", 2);
     node.failures.clear();
     loading.get();

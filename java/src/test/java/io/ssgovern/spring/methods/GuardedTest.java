@@ -12,8 +12,8 @@ import io.ssgovern.spring.Guarded;
 import io.ssgovern.spring.GuardsAutoConfiguration;
 import io.ssgovern.spring.Lanes;
 import io.ssgovern.spring.json.Json;
-import io.ssgovern.spring.nodes.Followed;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.nodes.Subscription;
 import io.ssgovern.spring.rules.Rules;
 import java.io.IOException;
 import java.lang.reflect.Method;
@@ -289,7 +289,7 @@ class GuardedTest extends Fixture {
   private Store storeUnder(String rules) {
     context.register(Store.class, GuardsAutoConfiguration.class);
     start("ssgovern.mode", "full");
-    Followed db = context.getBean(Follower.class).follow("db");
+    Subscription db = context.getBean(Follower.class).follow("db");
     db.ready.join();
     db.block().configure(new Rules(Json.parse(rules.replace('\'', '"')), 0));
     return context.getBean(Store.class);

@@ -111,7 +111,7 @@ class PollTest extends Fixture {
     final String wide = new String(Character.toChars(0x1f600));
     services.put("orders", asList(1, 2, 3));
     start();
-    Followed orders = follower().follow("orders");
+    Subscription orders = follower().follow("orders");
     orders.ready.join();
     sendDelta(
         orders.tag,

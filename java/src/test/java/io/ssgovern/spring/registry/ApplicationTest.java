@@ -8,9 +8,9 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import io.ssgovern.spring.Fixture;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.DiskCache;
-import io.ssgovern.spring.settings.Leftovers;
+import io.ssgovern.spring.settings.LegacySettings;
 import io.ssgovern.spring.settings.Libraries;
-import io.ssgovern.spring.settings.Slips;
+import io.ssgovern.spring.settings.SettingWarnings;
 import java.util.Arrays;
 import java.util.HashMap;
 import java.util.List;
@@ -163,7 +163,7 @@ class ApplicationTest extends Fixture {
         "spring.cloud.nacos.discovery.password", "hunter2",
         "spring.cloud.nacos.discovery.group", "shop",
         "ssgovern.group", "shop");
-    List<String> warnings = Leftovers.warnings(context);
+    List<String> warnings = LegacySettings.warnings(context);
     assertEquals(3, warnings.size());
     assertTrue(warnings.get(0).startsWith("old also registers"));
     assertTrue(warnings.get(1).endsWith("metadata-map: set ssgovern.metadata"));
@@ -180,7 +180,7 @@ class ApplicationTest extends Fixture {
   })
   void likelySlipIsNamed(String name, String value, String warning) {
     start(name, value, "ssgovern.metadata.a", "b", "ssgovern.trustLane", "true");
-    List<String> warnings = Slips.warnings(context.getEnvironment());
+    List<String> warnings = SettingWarnings.warnings(context.getEnvironment());
     assertTrue(warnings.size() == 1 && warnings.get(0).endsWith(warning), warnings.toString());
   }
 
@@ -193,12 +193,12 @@ class ApplicationTest extends Fixture {
     ConfigurationPropertySources.attach(environment);
     set.put(source + "dataId", "a");
     set.put("otel.resource.attributes", "service.name=a");
-    assertEquals(0, Slips.warnings(environment).size());
+    assertEquals(0, SettingWarnings.warnings(environment).size());
     set.put("ssgovern.namespace", "dev");
-    assertEquals(2, Slips.warnings(environment).size());
+    assertEquals(2, SettingWarnings.warnings(environment).size());
     set.put(source + "namespace", "dev");
     set.put("otel.resource.attributes", "ssg.namespace=dev");
-    assertEquals(0, Slips.warnings(environment).size());
+    assertEquals(0, SettingWarnings.warnings(environment).size());
   }
 
   @Test

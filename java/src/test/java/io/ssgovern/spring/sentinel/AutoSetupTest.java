@@ -9,9 +9,9 @@ import io.ssgovern.spring.Fixture;
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Nodes;
-import io.ssgovern.spring.settings.Leftovers;
+import io.ssgovern.spring.settings.LegacySettings;
+import io.ssgovern.spring.settings.SettingWarnings;
 import io.ssgovern.spring.settings.Settings;
-import io.ssgovern.spring.settings.Slips;
 import java.util.Map;
 import java.util.Properties;
 import org.junit.jupiter.api.Test;
@@ -57,8 +57,8 @@ class AutoSetupTest extends Fixture {
     assertEquals("new", settings.zone());
     assertEquals(Json.object("teamName", "a", "lane", "new"), settings.metadata());
     assertFalse(settings.trustLane());
-    assertEquals("[]", Slips.warnings(context.getEnvironment()).toString());
-    assertFalse(Leftovers.warnings(context).toString().contains("group"));
+    assertEquals("[]", SettingWarnings.warnings(context.getEnvironment()).toString());
+    assertFalse(LegacySettings.warnings(context).toString().contains("group"));
   }
 
   @Test
@@ -67,7 +67,7 @@ class AutoSetupTest extends Fixture {
     SsGovernProperties settings = context.getBean(SsGovernProperties.class);
     assertEquals("default", settings.group());
     assertTrue(settings.trustLane());
-    assertEquals(1, Slips.ofGateway(context.getEnvironment()).size());
+    assertEquals(1, SettingWarnings.ofGateway(context.getEnvironment()).size());
   }
 
   @ParameterizedTest
@@ -104,7 +104,7 @@ class AutoSetupTest extends Fixture {
   void statedTrustStaysAndEndsTheWarning() {
     start(Settings.AUTO_SETUP, true, Settings.TRUST_LANE, true);
     assertTrue(context.getBean(SsGovernProperties.class).trustLane());
-    assertEquals(0, Slips.ofGateway(context.getEnvironment()).size());
+    assertEquals(0, SettingWarnings.ofGateway(context.getEnvironment()).size());
   }
 
   @ParameterizedTest

@@ -1,0 +1,51 @@
+package io.ssgovern.spring;
+
+import io.ssgovern.spring.clients.FeignExternalCalls;
+import io.ssgovern.spring.clients.FeignHook;
+import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.settings.ConditionalOnFeature;
+import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
+import io.ssgovern.spring.settings.Libraries;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+
+/** Adds Feign's hooks. It is in this package because two of them were released here. */
+@Configuration(proxyBeanMethods = false)
+class FeignConfiguration {
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(name = {Libraries.FEIGN, Libraries.OPEN_FEIGN})
+  static class Capabilities {
+    @Bean
+    @ConditionalOnFeature(Feature.TIMEOUTS_AND_RETRIES)
+    FeignAttempts ssGovernFeignAttempts() {
+      return new FeignAttempts();
+    }
+
+    @Bean
+    @ConditionalOnFeature(Feature.FULL_MODE)
+    FeignExternalCalls ssGovernFeignExternalCalls(Follower follower) {
+      return new FeignExternalCalls(follower);
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(name = {Libraries.FEIGN, Libraries.OPEN_FEIGN, Libraries.SPRING_6})
+  static class SinceVersion4 {
+    @Bean
+    FeignHook ssGovernFeignHook() {
+      return new FeignHook();
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(name = {Libraries.FEIGN, Libraries.OPEN_FEIGN})
+  @ConditionalOnMissingClass(Libraries.SPRING_6)
+  static class Version3 {
+    @Bean
+    OldFeignHook ssGovernOldFeignHook() {
+      return new OldFeignHook();
+    }
+  }
+}

@@ -1,0 +1,2 @@
+/** Hooks into RestTemplate, RestClient, WebClient and Feign. */
+package io.ssgovern.spring.clients;

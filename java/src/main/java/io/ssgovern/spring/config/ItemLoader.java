@@ -1,0 +1,166 @@
+package io.ssgovern.spring.config;
+
+import io.ssgovern.spring.nodes.LongPoll;
+import io.ssgovern.spring.nodes.Nodes;
+import io.ssgovern.spring.settings.LegacySettings;
+import io.ssgovern.spring.settings.Settings;
+import java.io.EOFException;
+import java.io.IOException;
+import java.net.SocketException;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.concurrent.ThreadLocalRandom;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
+import org.springframework.boot.context.event.ApplicationEnvironmentPreparedEvent;
+import org.springframework.boot.context.logging.LoggingApplicationListener;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.context.ApplicationListener;
+import org.springframework.core.NestedExceptionUtils;
+import org.springframework.core.Ordered;
+import org.springframework.core.env.ConfigurableEnvironment;
+import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.PropertySource;
+
+/** Loads the imported items when an application starts: from a node, or else from the disk. */
+public final class ItemLoader
+    implements ApplicationListener<ApplicationEnvironmentPreparedEvent>, Ordered {
+  /** How long a start that cannot go on without a node keeps asking. It covers a failover. */
+  private static final long RETRY_NS = TimeUnit.SECONDS.toNanos(10);
+
+  /** A full node admits the applications one by one, so a refusal is retried this much longer. */
+  private static final int REFUSED_FACTOR = 6;
+
+  private final long retryNs;
+
+  /** Called by Spring. */
+  public ItemLoader() {
+    this(RETRY_NS);
+  }
+
+  ItemLoader(long retryNs) {
+    this.retryNs = retryNs;
+  }
+
+  /** After all of the application's own files, and before logging, which an item may configure. */
+  @Override
+  public int getOrder() {
+    return LoggingApplicationListener.DEFAULT_ORDER - 1;
+  }
+
+  @Override
+  public void onApplicationEvent(ApplicationEnvironmentPreparedEvent event) {
+    load(event.getEnvironment());
+  }
+
+  void load(ConfigurableEnvironment environment) {
+    Map<ItemImport, Item> unknown = new LinkedHashMap<>();
+    for (PropertySource<?> each : environment.getPropertySources()) {
+      if (each instanceof ItemImport.Place) {
+        unknown.put(((ItemImport.Place) each).item, Item.UNKNOWN);
+      }
+    }
+    if (unknown.isEmpty()
+        || !Binder.get(environment).bind("ssgovern.enabled", Boolean.class).orElse(true)) {
+      return;
+    } else if (environment.getPropertySources().contains("bootstrap")) {
+      checkNotInBootstrapFile(environment);
+      return;
+    }
+    ConfigurableEnvironment own = ImportedItems.copyOf(environment);
+    if (Settings.isOn(own, Settings.AUTO_SETUP)) {
+      Map<String, Object> adopted = new HashMap<>(LegacySettings.adopted(own));
+      own.getPropertySources().addLast(new MapPropertySource(Settings.AUTO_SETUP, adopted));
+    }
+    ImportedItems imports = new ImportedItems(new ItemPoll(own));
+    imports.secrets.add(imports.poll.token.current());
+    imports.used = unknown;
+    String subject = "the configuration in the namespace " + imports.poll.namespace;
+    try {
+      imports.use(first(imports), environment);
+    } catch (InvalidConfigurationException | IOException e) {
+      throw new IllegalStateException("cannot start with " + subject + ": " + e.getMessage());
+    }
+    environment.getPropertySources().addLast(imports);
+  }
+
+  /** That file's context is another one, and would not pass the places on. */
+  private static void checkNotInBootstrapFile(ConfigurableEnvironment environment) {
+    for (PropertySource<?> each : environment.getPropertySources()) {
+      if (each instanceof MapPropertySource
+          && each.getName().startsWith("Config resource")
+          && ((MapPropertySource) each)
+              .getSource().values().stream()
+                  .anyMatch(value -> value.toString().contains(ItemImport.PREFIX))) {
+        throw new IllegalStateException(
+            "move the import of ssgovern: from the bootstrap file to application.properties");
+      }
+    }
+  }
+
+  private Map<ItemImport, Item> first(ImportedItems imports) throws IOException {
+    Map<ItemImport, Item> unknown = imports.used;
+    long startNs = System.nanoTime();
+    boolean wasRefused = false;
+    while (true) {
+      try {
+        return imports.poll.send(unknown, LongPoll.WAIT);
+      } catch (Nodes.RejectedException e) {
+        // A revoked token must not be a way to the cache.
+        boolean isOld = e.status == 404 || e.status == 405;
+        throw isOld ? new IOException("upgrade the nodes to the starter's version", e) : e;
+      } catch (IOException e) {
+        String refusal = refusalIn(e);
+        boolean isRefused = refusal != null;
+        wasRefused |= isRefused;
+        String outage = (isRefused ? refusal : "no node answers") + " (" + e.getMessage() + ")";
+        try {
+          Map<ItemImport, Item> items = withoutNodes(unknown, imports.poll.cached(unknown));
+          imports.startWarning =
+              outage + ", so the application starts with only what it has cached";
+          return items;
+        } catch (InvalidConfigurationException lacking) {
+          if (System.nanoTime() - startNs >= (wasRefused ? REFUSED_FACTOR * retryNs : retryNs)) {
+            throw new InvalidConfigurationException(outage + ", and " + lacking.getMessage());
+          }
+          long pauseMs = ThreadLocalRandom.current().nextLong(250, isRefused ? 2_000 : 750);
+          LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(pauseMs));
+        }
+      }
+    }
+  }
+
+  /** Returns how a running node has turned the application away, or null if none has. */
+  private static String refusalIn(IOException failure) {
+    if (failure instanceof Nodes.OverloadedException) {
+      return "the nodes are full";
+    }
+    Throwable cause = NestedExceptionUtils.getMostSpecificCause(failure);
+    // The subclasses of SocketException mean that there was no connection. If the close comes
+    // while the JDK writes the request, it drops the cause and gives only this message.
+    boolean isClosed =
+        cause.getClass() == SocketException.class
+            || cause instanceof EOFException
+            || "Error writing to server".equals(cause.getMessage());
+    return isClosed
+        ? "no node answers, and one closes the connection, as an overloaded node does"
+        : null;
+  }
+
+  /** Returns the items for a start during an outage. Throws UnusableException. */
+  private static Map<ItemImport, Item> withoutNodes(
+      Map<ItemImport, Item> unknown, Map<String, Item> cached) {
+    Map<ItemImport, Item> items = new LinkedHashMap<>(unknown);
+    for (ItemImport wanted : unknown.keySet()) {
+      Item item = cached == null ? null : cached.get(wanted.toString());
+      if (item != null && !item.isSecret) {
+        items.put(wanted, item);
+      } else if (!wanted.mayBeSkipped && (item != null || wanted.isRequired)) {
+        throw new InvalidConfigurationException(
+            wanted + (item == null ? " is not cached" : " is secret, and so is never cached"));
+      }
+    }
+    return items;
+  }
+}

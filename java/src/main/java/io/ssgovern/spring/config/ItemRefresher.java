@@ -1,0 +1,232 @@
+package io.ssgovern.spring.config;
+
+import io.ssgovern.spring.gateways.GatewayRoutes;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.Comparator;
+import java.util.HashSet;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
+import org.apache.commons.logging.Log;
+import org.apache.commons.logging.LogFactory;
+import org.springframework.beans.factory.config.BeanDefinition;
+import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
+import org.springframework.boot.context.properties.bind.Bindable;
+import org.springframework.boot.context.properties.bind.Binder;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
+import org.springframework.boot.logging.LogLevel;
+import org.springframework.boot.logging.LoggerGroup;
+import org.springframework.boot.logging.LoggerGroups;
+import org.springframework.boot.logging.LoggingSystem;
+import org.springframework.cloud.context.environment.EnvironmentChangeEvent;
+import org.springframework.cloud.context.refresh.ContextRefresher;
+import org.springframework.cloud.context.scope.refresh.RefreshScope;
+import org.springframework.context.ConfigurableApplicationContext;
+import org.springframework.core.env.ConfigurableEnvironment;
+import org.springframework.core.env.MapPropertySource;
+
+/**
+ * Gives new versions of the items to the beans.
+ *
+ * <p>Invariant: the application uses all of the versions or none. They get a dry run first, and are
+ * taken back if a bean fails nonetheless.
+ */
+final class ItemRefresher {
+  private static final Log LOG = LogFactory.getLog(ItemRefresher.class);
+  private static final String LEVELS = "logging.level.";
+
+  /** Spring binds these again, but what was built from them stays. */
+  private static final String[] READ_ONCE = {"ssgovern", "server", "spring.datasource"};
+
+  private final ConfigurableApplicationContext context;
+  private final ConfigurableListableBeanFactory beans;
+  private final ConfigurableEnvironment environment;
+  private final ImportedItems imports;
+  private final Map<ItemImport, Item> atStart;
+
+  /** Null unless the application is a reactive gateway. */
+  private final GatewayRoutes routes;
+
+  private BindingPoints bindings;
+  private DryRun dryRun;
+  private RemovedProperties removals;
+  private String warning = "";
+
+  ItemRefresher(ConfigurableApplicationContext context, ImportedItems imports) {
+    this.context = context;
+    this.imports = imports;
+    beans = context.getBeanFactory();
+    environment = context.getEnvironment();
+    atStart = imports.used;
+    routes = context.containsBean(GatewayRoutes.REFRESHER) ? new GatewayRoutes() : null;
+    if (routes != null) {
+      context.addApplicationListener(routes);
+    }
+  }
+
+  /** Returns what to tell the nodes. */
+  ItemPoll.Report apply(Map<ItemImport, Item> items) {
+    String rejection;
+    try {
+      ContextRefresher refresher = context.getBeanProvider(ContextRefresher.class).getIfUnique();
+      // /actuator/refresh holds the same lock.
+      synchronized (refresher == null ? this : refresher) {
+        change(items);
+      }
+      imports.poll.store(items);
+      return new ItemPoll.Report("", warning);
+    } catch (InvalidConfigurationException e) {
+      rejection = e.getMessage();
+    } catch (RuntimeException | LinkageError e) {
+      LOG.error("the refresh failed: " + imports.secrets.masked(e));
+      rejection = "its refresh failed with " + e.getClass().getSimpleName() + ": see its log";
+    }
+    LOG.error(
+        ("rejected " + ImportedItems.describe(items) + ", because " + rejection)
+            + ("; still using " + ImportedItems.describe(imports.used)));
+    return new ItemPoll.Report(rejection, warning);
+  }
+
+  private void change(Map<ItemImport, Item> items) {
+    EnvironmentDiff change = new EnvironmentDiff(ImportedItems.copyOf(environment), with(items));
+    if (bindings == null) {
+      bindings = new BindingPoints(beans, environment);
+      dryRun = new DryRun(beans, bindings);
+      removals = new RemovedProperties(beans, dryRun);
+    }
+    if (change.keys.isEmpty()) {
+      imports.use(items, environment);
+      warn(change);
+      return;
+    }
+    if (context.getBeanProvider(RefreshScope.class).getIfUnique() == null) {
+      throw new InvalidConfigurationException(
+          "it needs a restart, as spring.cloud.refresh.enabled is false");
+    }
+    dryRun.check(change);
+    Map<ItemImport, Item> old = imports.used;
+    try {
+      refresh(items, change);
+    } catch (RuntimeException | Error e) {
+      undo(old, new EnvironmentDiff(change.after, change.before));
+      throw e;
+    } finally {
+      warn(change);
+    }
+    LOG.info("using " + ImportedItems.describe(items) + "; changed properties: " + change.keys);
+  }
+
+  /** Names every change since the start that is not known to be in effect. */
+  private void warn(EnvironmentDiff last) {
+    EnvironmentDiff since = new EnvironmentDiff(with(atStart), environment);
+    Set<String> stale = stale(since);
+    List<String> doubted =
+        new ArrayList<>(new EffectCheck(beans, bindings, routes != null).inDoubt(since));
+    doubted.removeAll(stale);
+    // The publisher sees only the start of a long warning.
+    doubted.sort(Comparator.comparing(each -> !last.keys.contains(each)));
+    Map<String, Collection<String>> parts = new LinkedHashMap<>();
+    parts.put("it needs a restart to apply ", stale);
+    parts.put("its own settings override ", EffectCheck.overridden(since));
+    parts.put("it may need a restart to apply ", doubted);
+    warning =
+        parts.entrySet().stream()
+            .filter(each -> !each.getValue().isEmpty())
+            .map(each -> each.getKey() + String.join(", ", each.getValue()))
+            .collect(Collectors.joining("; "));
+    if (!warning.isEmpty()) {
+      LOG.warn("the application has refreshed, but " + warning);
+    }
+  }
+
+  private ConfigurableEnvironment with(Map<ItemImport, Item> items) {
+    ConfigurableEnvironment copy = ImportedItems.copyOf(environment);
+    imports.put(items, copy);
+    return copy;
+  }
+
+  private void undo(Map<ItemImport, Item> old, EnvironmentDiff back) {
+    try {
+      refresh(old, back);
+    } catch (RuntimeException | LinkageError e) {
+      LOG.error(
+          "going back to the previous configuration failed too, so restart this application: "
+              + imports.secrets.masked(e));
+    }
+  }
+
+  private void refresh(Map<ItemImport, Item> items, EnvironmentDiff change) {
+    imports.use(items, environment);
+    bindings.prefixed.forEach(each -> removals.apply(each, change));
+    setLevels(change);
+    rebind(change);
+    context.getBean(RefreshScope.class).refreshAll();
+    // Spring would create these beans at their next use, and fail a request.
+    for (String name : beans.getBeanDefinitionNames()) {
+      BeanDefinition definition = beans.getBeanDefinition(name);
+      if (BindingPoints.REFRESH_SCOPE.equals(definition.getScope()) && !definition.isLazyInit()) {
+        beans.getBean(name);
+      }
+    }
+    String problem = routes == null ? "" : routes.problem();
+    if (!problem.isEmpty()) {
+      throw new InvalidConfigurationException(problem);
+    }
+  }
+
+  private void rebind(EnvironmentDiff change) {
+    String key = BindingPoints.SKIPPED;
+    Map<String, Object> skipped = Collections.singletonMap(key, bindings.skippedIn(change));
+    environment.getPropertySources().addFirst(new MapPropertySource(key, skipped));
+    try {
+      context.publishEvent(new EnvironmentChangeEvent(context, change.keys));
+    } finally {
+      environment.getPropertySources().remove(key);
+    }
+  }
+
+  /** Spring's own refresh keeps a level that was removed, and does not know groups such as web. */
+  private void setLevels(EnvironmentDiff change) {
+    LoggingSystem logging = context.getBeanProvider(LoggingSystem.class).getIfUnique();
+    LoggerGroups groups = context.getBeanProvider(LoggerGroups.class).getIfUnique();
+    for (String key : change.keys) {
+      if (logging != null && key.startsWith(LEVELS)) {
+        String name = key.substring(LEVELS.length());
+        LogLevel level =
+            Binder.get(environment)
+                .bind(ConfigurationPropertyName.adapt(key, '.'), Bindable.of(LogLevel.class))
+                .orElse(null);
+        LoggerGroup group = groups == null ? null : groups.get(name);
+        if ("root".equalsIgnoreCase(name)) {
+          logging.setLogLevel(null, level == null ? LogLevel.INFO : level);
+        } else if (group != null && group.hasMembers()) {
+          group.configureLogLevel(level, logging::setLogLevel);
+        } else {
+          logging.setLogLevel(name, level);
+        }
+      }
+    }
+  }
+
+  /** Names what the environment has, and a bean is known to lack. */
+  private Set<String> stale(EnvironmentDiff since) {
+    Set<ConfigurationPropertyName> fixed = new HashSet<>();
+    Stream.of(READ_ONCE).map(ConfigurationPropertyName::of).forEach(fixed::add);
+    Set<String> found = new TreeSet<>();
+    bindings.prefixed.stream().filter(each -> each.isFixed).forEach(each -> fixed.add(each.prefix));
+    removals.kept(environment).forEach(each -> found.add("the removal of " + each));
+    for (ConfigurationPropertyName prefix : fixed) {
+      since.keys.stream().filter(each -> EnvironmentDiff.isUnder(prefix, each)).forEach(found::add);
+    }
+    bindings.injected.stream()
+        .filter(each -> each.isFixed && since.affects(each.expression))
+        .forEach(each -> found.add(each.toString()));
+    return found;
+  }
+}

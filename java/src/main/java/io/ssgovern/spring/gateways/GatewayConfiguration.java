@@ -1,0 +1,49 @@
+package io.ssgovern.spring.gateways;
+
+import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.settings.ConditionalOnFeature;
+import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
+import io.ssgovern.spring.settings.Libraries;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
+
+/** Adds the hooks of the Spring Cloud Gateway that the application has. */
+@Configuration(proxyBeanMethods = false)
+public class GatewayConfiguration {
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(name = Libraries.REACTIVE_GATEWAY)
+  static class Reactive {
+    @Bean
+    GatewayHook ssGovernGatewayHook() {
+      return new GatewayHook();
+    }
+
+    @Bean
+    @ConditionalOnFeature(Feature.TIMEOUTS_AND_RETRIES)
+    GatewayAttempts ssGovernGatewayAttempts(Follower follower) {
+      return new GatewayAttempts(follower);
+    }
+
+    @Bean
+    @ConditionalOnFeature(Feature.FULL_MODE)
+    GatewayAnswers ssGovernGatewayAnswers() {
+      return new GatewayAnswers();
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(name = {Libraries.MVC_GATEWAY, Libraries.SPRING_6})
+  static class WebMvc {
+    @Bean
+    MvcGatewayHook ssGovernMvcGatewayHook() {
+      return new MvcGatewayHook();
+    }
+
+    @Bean
+    @ConditionalOnFeature(Feature.FULL_MODE)
+    MvcGatewayCalls ssGovernMvcGatewayCalls(Follower follower) {
+      return new MvcGatewayCalls(follower);
+    }
+  }
+}

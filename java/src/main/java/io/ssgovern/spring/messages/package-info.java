@@ -1,0 +1,2 @@
+/** Passes lanes and traces through Kafka and RabbitMQ. */
+package io.ssgovern.spring.messages;

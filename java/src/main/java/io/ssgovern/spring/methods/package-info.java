@@ -1,0 +1,2 @@
+/** Runs the methods that have {@code @Guarded} through a guard. */
+package io.ssgovern.spring.methods;

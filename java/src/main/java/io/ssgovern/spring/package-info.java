@@ -1,0 +1,17 @@
+/**
+ * The starter's public interface, and the entry points by which Spring, Dubbo and Feign load it.
+ *
+ * <p>Applications use {@link io.ssgovern.spring.Guarded}, {@link io.ssgovern.spring.CallFallback},
+ * {@link io.ssgovern.spring.CallRefusedException}, {@link io.ssgovern.spring.Lanes} and {@link
+ * io.ssgovern.spring.SsGovernProperties}. The packages below this one are internal. Each uses only
+ * the packages before it in this list, which ArchitectureTest enforces:
+ *
+ * <ol>
+ *   <li>The core, without Spring: json, runtime, rules, limits, breakers, records, calls.
+ *   <li>Support: internals, settings, threads.
+ *   <li>Spring Cloud's services: nodes, balancer, tracing, registry.
+ *   <li>Hooks: clients, servers, gateways, dubbo, methods, messages, sentinel, reporting, config.
+ *   <li>The application's start: startup, and the entry points in this package.
+ * </ol>
+ */
+package io.ssgovern.spring;

@@ -1,0 +1,2 @@
+/** Sends calls, traces, logs and meters to the collectors. */
+package io.ssgovern.spring.reporting;

@@ -1,0 +1,59 @@
+package io.ssgovern.spring.servers;
+
+import io.ssgovern.spring.balancer.Forwarding;
+import io.ssgovern.spring.tracing.TracingAgent;
+import java.io.IOException;
+import java.util.Collections;
+import java.util.Enumeration;
+import java.util.List;
+import javax.servlet.Filter;
+import javax.servlet.FilterChain;
+import javax.servlet.ServletException;
+import javax.servlet.ServletRequest;
+import javax.servlet.ServletResponse;
+import javax.servlet.http.HttpServletRequest;
+import javax.servlet.http.HttpServletRequestWrapper;
+import org.springframework.core.Ordered;
+import org.springframework.core.annotation.Order;
+
+/** Removes a servlet request's claim of a lane under Spring 5, which has no Web MVC gateway. */
+@Order(Ordered.HIGHEST_PRECEDENCE)
+final class JavaxUntrustedLaneFilter implements Filter {
+  @Override
+  public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
+      throws ServletException, IOException {
+    HttpServletRequest own = (HttpServletRequest) request;
+    boolean mayClaim = own.getHeader("baggage") != null || own.getHeader("service-lane") != null;
+    Runnable restore = TracingAgent.hideLane();
+    try {
+      chain.doFilter(mayClaim ? new WithoutLane(own) : own, response);
+    } finally {
+      restore.run();
+    }
+  }
+
+  private static final class WithoutLane extends HttpServletRequestWrapper {
+    WithoutLane(HttpServletRequest request) {
+      super(request);
+    }
+
+    @Override
+    public Enumeration<String> getHeaders(String name) {
+      List<String> values = Collections.list(super.getHeaders(name));
+      return Collections.enumeration(Forwarding.withoutLane(name, values));
+    }
+
+    @Override
+    public String getHeader(String name) {
+      Enumeration<String> values = getHeaders(name);
+      return values.hasMoreElements() ? values.nextElement() : null;
+    }
+
+    @Override
+    public Enumeration<String> getHeaderNames() {
+      List<String> names = Collections.list(super.getHeaderNames());
+      names.removeIf(name -> getHeader(name) == null);
+      return Collections.enumeration(names);
+    }
+  }
+}

@@ -1,0 +1,2 @@
+/** Hooks into servlet containers and WebFlux, where requests arrive. */
+package io.ssgovern.spring.servers;

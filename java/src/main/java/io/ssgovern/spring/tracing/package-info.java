@@ -1,0 +1,2 @@
+/** Continues the traces of OpenTelemetry's agent and of Micrometer Tracing. */
+package io.ssgovern.spring.tracing;
