@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 from collections.abc import Iterator
+from contextlib import ExitStack
 from functools import partial
 
 import pytest
@@ -15,7 +16,7 @@ from install_stock import BUILT
 from spring_programs import START_S, Program, SpringSite, spring_site
 from support.nacos_clients import nacos_port
 from support.ports import free_port
-from support.proxies import get
+from support.proxies import Traffic, get
 from support.waiting import wait_until
 
 pytestmark = [
@@ -29,7 +30,6 @@ pytestmark = [
 _CALLS = 600
 _FOLLOWING = ("starter", "feign"), ("starter", "dubbo"), ("nacos", "dubbo")
 """The kinds of caller and the libraries that obey rules."""
-_ALL = *_FOLLOWING, ("nacos", "feign")
 
 
 class Company:
@@ -38,6 +38,10 @@ class Company:
     def __init__(self, spring: SpringSite, dubbo_group: str, mode: str) -> None:
         self.spring, self.run = spring, spring.site.run
         self._dubbo_group, self._mode, self._nacos = dubbo_group, mode, nacos_port()
+        self.all: tuple[tuple[str, str], ...] = _FOLLOWING
+        # In one group, Feign with Nacos's client also calls Dubbo's ports, as with Nacos itself.
+        if dubbo_group != "DEFAULT_GROUP":
+            self.all += (("nacos", "feign"),)
         spring.restart_node(
             *(f"--nacos-port={self._nacos}", "--telemetry-start=always"),
             *(f"--telemetry-{each}-port={free_port()}" for each in ("http", "grpc")),
@@ -100,20 +104,23 @@ def company(request: pytest.FixtureRequest) -> Iterator[Company]:
         yield Company(spring, *request.param)
 
 
-def test_each_step_holds_for_feign_and_dubbo(company: Company) -> None:
-    """Regression: the first canary got all Dubbo calls, and a version that was kept out some."""
+def test_each_step_holds_for_feign_and_dubbo_and_a_stop_loses_no_call(company: Company) -> None:
+    """Regression: the first canary got all Dubbo calls, and a version that was kept out some.
+
+    A stop with the default settings also lost the calls of Feign with Nacos's client.
+    """
     old = company.start("stock", "nacos", "v1")
-    company.check("v1", 1, _ALL)
+    company.check("v1", 1, company.all)
     options = "--steps 10%,50% --step-time 1h --grace 1s"
     said = company.run(f"rollout start stock --to v2 {options}")
     assert "Dubbo consumers (port nacos) follow the steps" in said
-    company.start("stock", "starter", "v2")
+    new = company.start("stock", "starter", "v2")
     for percent in (10, 50, 100):
         company.until(f"traffic {percent}% to v2")
         company.check("v2", percent / 100, _FOLLOWING)
         company.run("rollout promote stock")
     company.until("the instances of v1 can be stopped")
-    company.check("v2", 1, _ALL)
+    company.check("v2", 1, company.all)
     old.stop()
 
     company.run(f"rollout start stock --to v3 {options}")
@@ -122,4 +129,17 @@ def test_each_step_holds_for_feign_and_dubbo(company: Company) -> None:
     company.check("v3", 0.1, _FOLLOWING)
     company.run("rollout abort stock")
     company.until("v3 will get no calls")
-    company.check("v3", 0, _ALL)
+    company.check("v3", 0, company.all)
+
+    company.run("rollout admit stock v3")
+    with ExitStack() as stack:
+        for kind, library in company.all:
+            wait_until(lambda c=(kind, library): company.share("v3", *c, 20), seconds=START_S)
+            wait_until(lambda c=(kind, library): company.share("v2", *c, 20), seconds=START_S)
+        traffic = [
+            stack.enter_context(Traffic(company.callers[kind].port, f"/{library}/1"))
+            for kind, library in company.all
+        ]
+        assert "more for the callers at [nacos]" in new.stop()
+        for each in traffic:
+            each.goes_on()

@@ -76,12 +76,11 @@ class MixedService:
             )
         return f"{dubbo_host}:{dubbo}"
 
-    async def _listed(self, group: str, *, of_dubbo: bool) -> list[dict[str, str]]:
+    async def _listed(self, group: str) -> list[dict[str, str]]:
         found = await self._ask("GET", "ns/instance/list", serviceName=self.name, groupName=group)
         return [
             each["metadata"] | {"address": f"{each['ip']}:{each['port']}"}
             for each in found.json()["hosts"]
-            if ("dubbo.endpoints" in each["metadata"]) == of_dubbo
         ]
 
     def _shares(self, sides: list[tuple[int, list[dict[str, str]]]]) -> Counter[str]:
@@ -111,11 +110,13 @@ class MixedService:
         return shares
 
     async def by_feign_with_nacos(self) -> Counter[str]:
-        return self._shares([(1, await self._listed("DEFAULT_GROUP", of_dubbo=False))])
+        """As with Nacos itself, it also calls the Dubbo ports in its group."""
+        return self._shares([(1, await self._listed("DEFAULT_GROUP"))])
 
     async def by_dubbo(self) -> Counter[str]:
         """Dubbo 3.3 with either kind of client. It leaves an empty side out of a split."""
-        chosen = [(1, await self._listed(self.layout.dubbo_group, of_dubbo=True))]
+        listed = await self._listed(self.layout.dubbo_group)
+        chosen = [(1, [each for each in listed if "dubbo.endpoints" in each])]
         rule = await self.rule(f"a.{self.name}::.condition-router")
         for each in rule["conditions"] if rule else ():
             to = (

@@ -66,7 +66,10 @@ public final class SsGovernProperties {
   /** How long a shutdown waits for callers to confirm. */
   private final Duration drainTimeout;
 
-  /** How long the process keeps serving after that. */
+  /**
+   * How long the process keeps serving after that. If it is not set, callers at the ports of other
+   * registries lengthen it to 40 s, or 70 s for Eureka.
+   */
   private final Duration drainPause;
 
   /** Whether a request may name its own lane. Turn it off at the edge. */

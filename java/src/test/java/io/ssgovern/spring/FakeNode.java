@@ -54,6 +54,9 @@ public final class FakeNode implements AutoCloseable {
   /** The status for requests whose method and last part of the path start with the key. */
   public final Map<String, Integer> failures = new ConcurrentHashMap<>();
 
+  /** The ports of other registries that a drain names. */
+  public volatile List<String> unconfirmedPorts = new ArrayList<>();
+
   /** Members for the next responses to polls at rest, one map for each response. */
   public final Queue<Map<String, Object>> script = new ConcurrentLinkedQueue<>();
 
@@ -140,6 +143,7 @@ public final class FakeNode implements AutoCloseable {
       List<Object> names = new ArrayList<>();
       services.keySet().forEach(each -> names.add(Json.object("service", each)));
       answer.put("services", names);
+      answer.put("unconfirmed_ports", unconfirmedPorts);
     }
     if (status == 503) {
       answer = Json.object("type", "urn:ss-govern:error:overloaded", "detail", "no room");

@@ -11,9 +11,11 @@ import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.runtime.Daemons;
 import io.ssgovern.spring.settings.LegacySettings;
 import io.ssgovern.spring.settings.SettingWarnings;
+import io.ssgovern.spring.settings.Settings;
 import io.ssgovern.spring.tracing.TracingAgent;
 import java.io.IOException;
 import java.time.Duration;
+import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ScheduledExecutorService;
@@ -79,6 +81,11 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   private volatile boolean isWanted;
   private volatile boolean wasRegistered;
   private volatile String status = "up";
+
+  /** The ports of other registries whose callers had the instance at its last drain. */
+  private volatile List<String> unconfirmedPorts = Collections.emptyList();
+
+  private volatile long drainedNs = System.nanoTime();
   private String sentStatus;
   private boolean isDrainChecked;
   private Class<?> failure;
@@ -145,6 +152,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   }
 
   private void stop() {
+    long signalledNs = System.nanoTime();
     Shutdown shutdown = new Shutdown(context);
     boolean hadCallers = shutdown.leave();
     synchronized (changing) {
@@ -152,12 +160,43 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       timer.shutdownNow();
     }
     try {
-      // A caller may have chosen this instance just before it confirmed.
-      Thread.sleep(wasRegistered || hadCallers ? settings.drainPause().toMillis() : 0);
+      Thread.sleep(wasRegistered || hadCallers ? pauseMs(signalledNs) : 0);
       shutdown.finishRequests();
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
     }
+  }
+
+  /** Returns how long to keep serving after the drain. */
+  long pauseMs(long signalledNs) {
+    // A caller may have chosen this instance just before it confirmed.
+    long leastMs = settings.drainPause().toMillis();
+    Environment environment = context.getEnvironment();
+    long neededMs = StopPause.cacheMs(unconfirmedPorts) - millisSince(drainedNs);
+    if (neededMs <= leastMs || Settings.isSet(environment, "ssgovern.drain-pause")) {
+      return leastMs;
+    }
+    long allowedMs = StopPause.allowedMs(environment) - millisSince(signalledNs);
+    long pauseMs = Math.max(leastMs, Math.min(neededMs, allowedMs));
+    String serving =
+        "serving "
+            + Math.round(pauseMs / 1000.0)
+            + " s more for the callers at "
+            + unconfirmedPorts;
+    if (pauseMs < neededMs) {
+      LOG.warn(
+          serving
+              + ", whose caches need longer, so they may lose calls: allow the process more time"
+              + " to stop, and state that time in "
+              + StopPause.GRACE_PERIOD);
+    } else {
+      LOG.info(serving + ", which confirm no drain");
+    }
+    return pauseMs;
+  }
+
+  private static long millisSince(long thenNs) {
+    return TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - thenNs);
   }
 
   /** Returns the name of this process in telemetry, or null while its address is unknown. */
@@ -342,10 +381,8 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       LOG.warn("cannot drain, and leaving without the callers' confirmation: " + e.getMessage());
       return false;
     }
-    List<String> ports = drained.get("unconfirmed_ports").list(Json::text);
-    if (!ports.isEmpty()) {
-      LOG.warn("callers on the ports " + ports + " confirm no drain: see ssgovern.drain-pause");
-    }
+    drainedNs = System.nanoTime();
+    unconfirmedPorts = drained.get("unconfirmed_ports").list(Json::text);
     if (drained.flag("applied")) {
       LOG.info("drained: " + (int) drained.number("subscribers") + " callers have confirmed");
     } else {

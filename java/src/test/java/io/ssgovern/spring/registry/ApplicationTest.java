@@ -12,6 +12,7 @@ import io.ssgovern.spring.settings.LegacySettings;
 import io.ssgovern.spring.settings.Libraries;
 import io.ssgovern.spring.settings.SettingWarnings;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
@@ -48,6 +49,29 @@ class ApplicationTest extends Fixture {
     start("ssgovern.port", 80, "ssgovern.drain-pause", "1h");
     assertFalse(sent("PUT").isEmpty());
     context.close();
+  }
+
+  /** Regression: it left after 1 s, and callers with Nacos's client lost calls for 35 s. */
+  @ParameterizedTest
+  @CsvSource({
+    "nacos,SS_GOVERN_GRACE_PERIOD,120,40",
+    "eureka,SS_GOVERN_GRACE_PERIOD,120s,70",
+    "nacos,KUBERNETES_SERVICE_HOST,api,20",
+    "nacos,SS_GOVERN_GRACE_PERIOD,10,1",
+    "nacos,ssgovern.drain-pause,0s,0"
+  })
+  void aStopOutlastsOtherCallersCachesButNotTheGracePeriod(
+      String port, String name, String value, long pauseS) {
+    node.unconfirmedPorts = Collections.singletonList(port);
+    start("ssgovern.port", 80, "ssgovern.drain-pause", null, name, value);
+    Registrar registrar = context.getBean(Registrar.class);
+    registrar.leave();
+    long pauseMs = registrar.pauseMs(System.nanoTime());
+    // The fixture's own stop must not wait.
+    Map<String, Object> none = Json.object("ssgovern.drain-pause", "0s");
+    context.getEnvironment().getPropertySources().addFirst(new MapPropertySource("stop", none));
+    // The time since the drain is deducted, so this allows for a slow machine.
+    assertTrue(pauseMs <= 1000 * pauseS && pauseMs >= 600 * pauseS, pauseMs + " ms");
   }
 
   @ParameterizedTest
