@@ -5,7 +5,7 @@
 writes these archives, or the named ones, with the version that is installed:
 
 - `alone`, `three`: one node and a cluster, with instances, an operator's override, configuration,
-  and writes through the Consul and Eureka ports.
+  and writes through the Consul and Eureka ports. `alone` also has proposals.
 - `processes`: a machine with two processes, and a rule document of each kind.
 - `transactions`: unfinished transactions of each pattern and outcomes, in a snapshot and the WAL.
 - `telemetry`, `metrics`: a collector's directory with calls and records, and one with applications'
@@ -33,7 +33,9 @@ import keep_telemetry_format
 
 import ssgovern
 from ssgovern import CheckState, HealthCheck
+from ssgovern.capabilities.configuration.approval_switch import set_approval
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.wire.pb import transactions_pb2 as pb
 
@@ -83,6 +85,22 @@ async def fill(token: str | None) -> None:
             checks=checks,
         )  # fmt: skip
         await checked.report_check(CheckState.WARNING, "slow")
+
+
+async def propose(token: str) -> None:
+    """Leave a refused, an approved and an open proposal of one item."""
+    connect = partial(ssgovern.connect, f"127.0.0.1:{PORTS[0]}", namespace="prod", timeout=60.0)
+    async with connect(token=token) as admin:
+        administration = AccessAdministration(admin)
+        await set_approval(administration, "prod", 0, on=True)
+        made = await administration.create_token(roles=["config-publisher"])
+        async with connect(token=made.token) as author:
+            publish = partial(author.configuration.publish, "reviewed.txt")
+            await admin.configuration.refuse(
+                "reviewed.txt", (await publish("1")).proposal, comment="too small"
+            )
+            await admin.configuration.approve("reviewed.txt", (await publish("2")).proposal)
+            await publish("3")
 
 
 def send(method: str, port: int, path: str, value: object, token: str | None) -> None:
@@ -153,6 +171,8 @@ def keep(target: Path, nodes: int) -> None:
             running.append(subprocess.Popen([*server, *NO_COLLECTOR], stdout=subprocess.DEVNULL))
         try:
             asyncio.run(fill(token))
+            if token:
+                asyncio.run(propose(token))
             fill_over_http(token)
             # Replicas apply the last entries a moment later.
             time.sleep(2.0)

@@ -136,6 +136,7 @@ MOVED = {
     "collector.ingest.ordinary": "collector.ingest.sampling",
     "sdk.transactions.either": "sdk.transactions.sync_adapter",
     "capabilities.telemetry.console.finding": "capabilities.telemetry.console.search",
+    "capabilities.rules.console.sentences": "capabilities.rules.sentences",
     "capabilities.rules.console.finding": "capabilities.rules.console.search",
     "capabilities.telemetry.commands.following": "capabilities.telemetry.commands.log_tail",
     "sdk.telemetry.following": "sdk.telemetry.collector_discovery",

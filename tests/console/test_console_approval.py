@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -101,6 +102,67 @@ def test_two_people_publish(
         assert registry.configuration.get("orders.yaml").approved_by == "bob"
 
 
+def test_a_change_goes_through_a_refusal_to_production(
+    guarded: Guarded,
+    opened: Callable[[str, str], Page],
+    accessible: Callable[[Page], None],
+    shot: Shot,
+) -> None:
+    """Approval is turned on, and a change is refused, corrected and approved, all by clicks."""
+    for name in ("dev", "lea"):
+        roles = ("--role", "reader", "--role", "config-publisher")
+        guarded.administer("users", "add", name, *roles, "--password-stdin")
+    admin, dev, lea = opened("admin", ADMIN), opened("dev", READER), opened("lea", READER)
+    admin.get_by_role("link", name="Administration").click()
+    admin.get_by_role("button", name="New namespace").click()
+    admin.locator("#namespace-id").fill("live")
+    admin.get_by_label("Changes need approval").check()
+    admin.get_by_label("lea").check()
+    accessible(admin)
+    admin.get_by_role("button", name="Save").click()
+    expect(admin.locator("#namespace-live")).to_contain_text("required")
+
+    def submit(text: str) -> None:
+        dev.locator("textarea[name=content]").fill(text)
+        dev.locator("#check").click()
+        dev.get_by_role("button", name="Submit for approval").click()
+        expect(dev.locator(".proposal.open ins")).to_contain_text(text.strip())
+
+    dev.goto("/config/edit?ns=live&item=pool.yaml")
+    assert dev.title().startswith("[live] ")
+    submit("size: 9999\n")
+    expect(lea.locator("nav a", has_text="Approvals").locator(".count")).to_have_text("1")
+    lea.get_by_role("link", name="Approvals").click()
+    accessible(lea)
+    lea.locator("#inbox-to_review").get_by_role("link", name="pool.yaml").click()
+    lea.get_by_role("button", name="Refuse").click()
+    lea.get_by_label("Reason").fill("too <b>large</b>")
+    accessible(lea)
+    lea.locator("#sheet").get_by_role("button", name="Refuse").click()
+
+    dev.get_by_role("link", name="Approvals").click()
+    expect(dev.locator("#inbox-own")).to_contain_text("too <b>large</b>")
+    shot(dev, "inbox")
+    dev.locator("#inbox-own").get_by_role("link", name="pool.yaml").click()
+    accessible(dev)
+    dev.get_by_role("link", name="Continue from its text").click()
+    expect(dev.locator("textarea[name=content]")).to_have_value("size: 9999\n")
+    submit("size: 99\n")
+    lea.get_by_role("button", name="Approve").click()
+    lea.locator("#ask").get_by_role("button", name="Approve").click()
+    expect(dev.locator("#config-content")).to_contain_text("size: 99")
+
+    dev.get_by_role("button", name="Propose to delete").click()
+    expect(dev.locator("#ask")).to_contain_text("nothing changes until a reviewer approves")
+    dev.locator("#ask [value=yes]").click()
+    admin.goto("/access")
+    expect(admin.locator("#remove-dev")).to_have_attribute("data-ask", re.compile("live/pool.yaml"))
+    admin.locator("#remove-dev").click()
+    admin.locator("#ask [value=yes]").click()
+    expect(lea.locator(".proposal.outdated")).to_contain_text("Its author was removed")
+    expect(lea.get_by_role("button", name="Approve")).to_have_count(0)
+
+
 def test_a_proposal_is_not_replaced_without_a_warning(
     guarded: Guarded, opened: Callable[[str, str], Page]
 ) -> None:
@@ -133,8 +195,10 @@ def test_a_proposal_is_not_replaced_without_a_warning(
     expect(content).to_have_value("pool: 3\n")
     page.get_by_role("link", name="Continue from its text").click()
     expect(content).to_have_value("pool: 4\n")
+    content.fill("pool: 5\n")
     page.locator("#check").click()
-    expect(warning).to_be_visible()
+    expect(page.locator("#publish")).to_be_visible()
+    expect(warning).to_have_count(0)
 
     roles = ("--role", "reader", "--role", "config-publisher")
     guarded.administer("users", "add", "eve", *roles, "--password-stdin")
@@ -152,6 +216,10 @@ def test_a_second_rule_warns_that_it_replaces_the_proposed_one(
     expect(page.locator("#review")).to_contain_text("at most 5 requests")
     page.locator("#publish").click()
     expect(page.locator("main")).to_contain_text("Awaiting approval")
+    bob = opened("bob", READER)
+    bob.goto("/approvals")
+    bob.get_by_role("link", name="cart.limit").click()
+    expect(bob.locator(".rule-change")).to_contain_text("at most 5 requests")
     page.goto(f"{form}&set-rate=5/s&set-path=/b")
     expect(page.locator("#review")).to_contain_text("This replaces your proposal")
 

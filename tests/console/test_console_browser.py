@@ -298,7 +298,7 @@ def test_people_pages(registry: ssgovern.blocking.Registry, open_page: Open, sho
     page.locator("input[name=to]").fill("2020-01-01T00:00")
     expect(rows).to_have_count(0)
     page = open_page("/audit")
-    expect(page.locator("h1")).to_have_text("Audit")
+    expect(page.locator(".tabs [aria-current]")).to_have_text("Audit log")
     shot(page, "audit")
     page = open_page("/access")
     expect(page.locator("#access-off")).to_contain_text("Access control is off")

@@ -85,7 +85,7 @@ def test_an_item_is_made_edited_compared_and_restored(
     assert (old["y"], old["x"] + old["width"] < new["x"]) == (new["y"], True)
     page.goto(page.url.partition("?")[0])
     page.locator("#restore-1").click()
-    page.locator("#ask").get_by_role("button", name="Restore").click()
+    page.locator("#ask").get_by_role("button", name="Roll back").click()
     expect(page.locator("#toasts")).to_contain_text("notes.yaml is at version 3")
     expect(page.locator("#config-content")).to_contain_text("pool: 3")
     expect(page.locator("#config-history")).to_contain_text("version 1 again")

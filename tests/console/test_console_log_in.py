@@ -146,7 +146,8 @@ def test_a_reader_reads_and_is_told_what_is_missing(guarded: Guarded, page: Page
     expect(page.locator("#instances")).to_contain_text("orders-1")
     page.wait_for_selector(".live.live")
     expect(page.locator("#instances").get_by_role("button")).to_have_count(0)
-    expect(page.locator("nav")).not_to_contain_text("Audit")
+    page.goto("/events")
+    expect(page.locator(".tabs")).not_to_contain_text("Audit")
     page.goto("/audit")
     expect(page.locator("main")).to_contain_text("rita lacks the right 'admin'")
 
@@ -172,7 +173,7 @@ def test_the_search_box_finds_only_what_a_user_may_see(guarded: Guarded, page: P
     is_at(page, "/events")
     # Each name is found as a service, and as an application with what it uses.
     assert len(found("vault")) == 7
-    assert found("tokens") == ["Access"]
+    assert found("tokens") == ["Users and rights"]
     page.get_by_role("button", name="Log out").click()
     is_at(page, "/login")
     # The address names the previous page if that page was the first to notice the log-out.
@@ -216,7 +217,8 @@ def test_a_restricted_reader_sees_only_permitted_services(guarded: Guarded, page
     is_all_there_is("team-cart", "team-pay")
     let_read("default/*-pay")
     is_all_there_is("team-pay")
-    page.get_by_role("link", name="Events").click()
+    page.get_by_role("link", name="What happened").click()
+    page.get_by_role("link", name="Instance events").click()
     expect(page.locator("#events tr")).to_have_count(1)
     expect(page.locator("#events")).to_contain_text("team-pay")
     assert "payments" not in page.content()

@@ -33,6 +33,7 @@ def test_an_administrator_sees_what_is_left_to_tighten(
             context.set_default_timeout(90_000)
             page = context.new_page()
             enter(page, "admin", ADMIN)
+            page.get_by_role("link", name="Who is connected").click()
             page.get_by_role("link", name="Protocol clients").click()
             rows = page.locator("#clients tr")
             for text in ("<b>shop", "v1.4.1", "10.0.0.7", "via 127.0.0.1", "no login"):

@@ -154,7 +154,7 @@ def test_a_caller_obeys_the_slider(
     assert page.evaluate(CONTRAST, [4.5, 3.0]) == {}
 
     page.get_by_role("link", name="History").click()
-    confirm(page, "Restore")
+    confirm(page, "Roll back")
     wait_until(lambda: reached() == {"v1"})
 
 

@@ -79,6 +79,7 @@ def test_the_console_shows_each_link_and_its_age(
     with browser.new_context(base_url=url, locale="en-US") as context:
         page = context.new_page()
         enter(page, "rita", READER)
+        page.get_by_role("link", name="Administration").click()
         page.get_by_role("link", name="Sites").click()
         for text in ("west-a", "Current", "search"):
             expect(page.locator("#site-east")).to_contain_text(text)

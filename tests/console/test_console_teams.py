@@ -116,7 +116,7 @@ def test_a_colleague_works_in_one_namespace(
         for link in [each.get_attribute("href") for each in page.locator("nav a").all()[1:]]:
             answer = page.goto(str(link))
             assert (answer and answer.status) == 200, link
-            if link in ("/namespaces", "/uses"):
+            if link in ("/namespaces", "/uses", "/approvals"):
                 # These pages cover all of a user's namespaces.
                 assert "ns=others" not in page.content(), link
                 continue

@@ -113,7 +113,7 @@ def is_legible(page: Page) -> None:
 def test_the_slow_service_is_two_clicks_away(page: Page, shot: Callable[[Page, str], None]) -> None:
     """From the overview, the topology marks the slow service, which leads to its trace and logs."""
     page.goto("/")
-    page.get_by_role("link", name="Telemetry", exact=True).click()
+    page.get_by_role("link", name="Calls and load", exact=True).click()
     expect(page.locator(".tm-node.slow")).to_have_attribute("data-name", "payments")
     expect(page.locator(".tm-node.failing")).to_have_attribute("data-name", "stock")
     expect(page.locator(".tm-edge.dotted")).to_have_attribute("data-to", "mail")

@@ -19,6 +19,7 @@ from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, Reach, ServiceKey, ShardId, check_name, valid_key
+from ssgovern.model.authors import person_of
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.connecting.retries import RetrySchedule
@@ -189,7 +190,8 @@ class FarNodes:
                 return configuration_pb2.PublishConfigResponse()
             case "proposals":
                 waiting = configuration_pb2.ConfigProposalsRequest.FromString(body)
-                return configuration.proposals(waiting, validation.reach(waiting.reach))
+                reach = validation.reach(waiting.reach)
+                return configuration.proposals.page(waiting, reach, person_of(waiting.author))
             case "groups":
                 of = configuration_pb2.ListConfigGroupsRequest.FromString(body)
                 groups = configuration.groups(of.namespace, validation.reach(of.reach))
@@ -202,7 +204,7 @@ class FarNodes:
                 return configuration.count_items(count, validation.reach(count.reach))
             case "proposal":
                 one = configuration_pb2.ReadConfigProposalRequest.FromString(body)
-                return configuration.proposal(one)
+                return configuration.proposals.read(one)
             case "decide":
                 return self._decide(configuration_pb2.DecideConfigRequest.FromString(body))
             case "begin_release" | "prepare_release" | "decide_release" | "settle_release":

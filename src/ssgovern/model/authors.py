@@ -14,6 +14,12 @@ def token_id_of(author: str) -> str:
     return token_id if kind == "token" else ""
 
 
+def person_of(name: str) -> str:
+    """Return USER for a principal named "token ID of USER"; return other names unchanged."""
+    token, of, owner = name.partition(" of ")
+    return owner if of and token.startswith("token ") else name
+
+
 def with_note(author: str, note: str) -> str:
     """Return `NOTE (token ID)`, or the author alone if the note is empty."""
     return f"{note[:_NOTE_CHARS_MAX]} ({author})" if note else author

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import hashlib
 import re
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
+from ssgovern import limits
 from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
 
 NAMESPACES_GROUP = "nacos-namespaces"
@@ -20,6 +22,15 @@ _ID_IN_TEXT = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}|
 def may_be_mistaken(namespace: str) -> bool:
     """Whether a grant's namespace is one particular id that somebody has chosen."""
     return namespace not in ("", DEFAULT_NAMESPACE, SYSTEM_NAMESPACE) and "*" not in namespace
+
+
+def role_name(namespace: str, purpose: str) -> str:
+    """Return the name of the role that ss-govern makes for a namespace, such as `prod-viewer`."""
+    name = f"{'everywhere' if namespace == '*' else namespace}-{purpose}"
+    if re.fullmatch(r"[\w.@-]+", name) and len(name.encode()) <= limits.ACCESS_NAME_BYTES_MAX:
+        return name
+    start = re.sub(r"[^A-Za-z0-9.-]", "_", namespace)[:36]
+    return f"{start}-{hashlib.sha256(namespace.encode()).hexdigest()[:8]}-{purpose}"
 
 
 class NamedNamespace(NamedTuple):

@@ -79,6 +79,17 @@ async def check_content(registry: ssgovern.Registry, version: str) -> None:
         assert found["a"].weight == 5.0
 
 
+async def check_proposals(registry: ssgovern.Registry) -> None:
+    """Check the closed proposals, and that the open one can be approved."""
+    async with registry:
+        items = registry.configuration
+        refused, approved, pending = await items.proposals(closed=True)
+        assert (refused.state, refused.reason) == ("refused", "too small")
+        assert (approved.state, approved.state_version) == ("approved", 1)
+        assert (await items.proposal(refused.name, refused.number, closed=True)).version.text == "1"
+        assert (await items.approve(pending.name, pending.number)).version == 2
+
+
 def open_other_ports(node: NodeProcess) -> tuple[int, int]:
     """Give a node a Consul and a Eureka port, and return them."""
     consul, eureka = free_port(), free_port()
@@ -130,6 +141,9 @@ def test_one_node_opens_what_an_older_version_wrote(version: str, tmp_path: Path
         registry = ssgovern.connect(node.address, token=token, timeout=60.0)
         asyncio.run(check_content(registry, version))
         check_other_protocols(ports, version, token)
+        if format_of(version) >= 10:
+            prod = ssgovern.connect(node.address, token=token, namespace="prod", timeout=60.0)
+            asyncio.run(check_proposals(prod))
     finally:
         node.kill()
 

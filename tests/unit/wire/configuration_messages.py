@@ -51,6 +51,15 @@ DECIDED = pb.ConfigEntry(
         item=KEY, proposal=57, refused=True, author="token a of bob", person="bob"
     )
 )
+STATUS = pb.ConfigProposalStatus(
+    state=pb.ConfigProposalStatus.WITHDRAWN,
+    by="ann",
+    at_ms=1_800_000_000_000,
+    comment="too many",
+    version=300,
+    replaced_by=58,
+    cause=pb.ConfigProposalStatus.AUTHOR_LEFT,
+)
 PUBLISHED = pb.ConfigEntry(
     published=pb.ConfigPublished(
         item=KEY,
@@ -123,6 +132,20 @@ PARTS: dict[str, Message] = {
     "record-config-resealed": RESEALED,
     "record-config-proposed": pb.ConfigEntry(proposed=PUBLISHED.published),
     "record-config-decided": DECIDED,
+    "record-config-decided-and-kept": pb.ConfigEntry(
+        decided=pb.ConfigDecided(item=KEY, proposal=57, refused=True, comment="too many"),
+        closed_kept=pb.ConfigClosedKept(proposals=10, age_ms=7_776_000_000),
+    ),
+    "snapshot-config-closed-proposal": pb.SnapshotConfigItem(
+        item=KEY, closed_proposals=[encode(pb.ConfigPublished(item=KEY, status=STATUS))]
+    ),
+    "config-proposals-request-closed": pb.ConfigProposalsRequest(
+        name="a.yaml", closed=pb.ConfigProposalsRequest.OWN, author="ann"
+    ),
+    "config-closed-proposal": pb.ConfigPublished(item=KEY, status=STATUS),
+    "config-proposal-with-status": pb.ConfigProposal(status=STATUS, is_own=True, may_approve=True),
+    "config-proposal-request-closed": pb.ReadConfigProposalRequest(proposal=57, closed=True),
+    "config-purge-response-proposals": pb.PurgeConfigResponse(proposals=2),
     "config-proposals-request": pb.ConfigProposalsRequest(
         namespace="prod", group="default", shards=b"\x01", reach=[KEY], page_token="7"
     ),

@@ -11,8 +11,16 @@ from collections import Counter
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.content import searching
-from ssgovern.capabilities.configuration.item import CONFIG, PRESENT, TRIAL, Item, without_content
+from ssgovern.capabilities.configuration.item import (
+    CONFIG,
+    PRESENT,
+    TRIAL,
+    Item,
+    clear_content,
+    without_content,
+)
 from ssgovern.capabilities.configuration.log import Items
+from ssgovern.capabilities.configuration.proposal_reads import ProposalReads
 from ssgovern.capabilities.configuration.requests import check_search
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import SHARDS, Reach, ServiceKey, ShardId, check_prefix, shard_of
@@ -109,7 +117,10 @@ def _line_of(item: Item, search: str) -> tuple[pb.ConfigItem | None, int]:
 
 
 def count_items(
-    registry: RegistryService, request: pb.CountConfigRequest, reach: Reach | None
+    registry: RegistryService,
+    reads: ProposalReads,
+    request: pb.CountConfigRequest,
+    reach: Reach | None,
 ) -> pb.CountConfigResponse:
     """Count the items of some of the requested shards by group, and list their proposals."""
     shards = mask_from_wire(request.shards) or ALL_SHARDS
@@ -134,8 +145,9 @@ def count_items(
         )
         for key, proposals in part.proposals:
             for each in proposals if is_visible(key) else ():
-                line = response.proposals.add(item=each.published.item)
-                line.version.CopyFrom(without_content(each.published.version))
+                line = reads.described(part, each)
+                clear_content(line.version)
+                response.proposals.append(line)
                 filled_bytes += line.ByteSize()
         scanned += len(part.topics)
         is_full = len(counts) > limits.LIST_PAGE_MAX

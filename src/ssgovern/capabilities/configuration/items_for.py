@@ -31,6 +31,7 @@ from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.capabilities.configuration.validating.validation import AS_TEXT
 from ssgovern.errors import InvalidArgumentError, NotFoundError, UnavailableError
 from ssgovern.model import Reach, ServiceKey
+from ssgovern.model.authors import person_of
 from ssgovern.model.copies import FROM_NACOS_LABEL
 from ssgovern.model.namespaces import NAMESPACES_GROUP
 from ssgovern.model.topics import SCHEMA, topic_of
@@ -48,12 +49,12 @@ from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.context import HttpPort
 from ssgovern.server.api.http.endpoints.listing import Primaries
 from ssgovern.server.api.http.request import actor_of
-from ssgovern.server.service.access import INTERNAL, has_by_role, person_of
+from ssgovern.server.service.access import INTERNAL, has_by_role
 from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.guards import Actor, Guard, Permit
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.capability import request_to
-from ssgovern.wire.codec import key_to_wire, reach_to_wire
+from ssgovern.wire.codec import key_from_wire, key_to_wire, reach_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -225,9 +226,27 @@ class ItemsFor:
         except NotFoundError:
             return pb.ReadConfigResponse()
 
-    async def proposal(self, key: ServiceKey, number: int) -> pb.ConfigProposal:
+    async def proposals(self, request: pb.ConfigProposalsRequest) -> list[pb.ConfigProposal]:
+        """Return the proposals that the caller may read, without content, sorted by item."""
+        found: dict[tuple[ServiceKey, int], pb.ConfigProposal] = {}
+        while True:
+            pages = await self.pages("proposals", request, pb.ConfigProposalsResponse)
+            for each in (each for page in pages for each in page.proposals):
+                # An older node ignores the name.
+                if request.name in ("", each.item.service):
+                    found[key_from_wire(each.item), each.version.proposal] = each
+            # A token is the shard at which a primary has stopped. The others repeat some lines.
+            if not (tokens := [page.next_page_token for page in pages if page.next_page_token]):
+                return [found[each] for each in sorted(found)]
+            request.page_token = min(tokens, key=int)
+
+    async def proposal(
+        self, key: ServiceKey, number: int, *, closed: bool = False
+    ) -> pb.ConfigProposal:
         """Return a proposal with its content, if that is not secret. Raises NotFoundError."""
-        request = pb.ReadConfigProposalRequest(item=key_to_wire(key), proposal=number)
+        request = pb.ReadConfigProposalRequest(
+            item=key_to_wire(key), proposal=number, closed=closed
+        )
         self.check_read(key)
         found = await self._ask(key, "proposal", request, pb.ConfigProposal)
         if found.version.secret:

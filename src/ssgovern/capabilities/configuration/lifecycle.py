@@ -14,6 +14,7 @@ from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.namespaces import NamespaceNames
 from ssgovern.server.node.lifecycle import RunContext
+from ssgovern.server.service.access import ANYBODY
 
 _logger = logging.getLogger("ssgovern.config")
 
@@ -31,7 +32,13 @@ async def run(context: RunContext[ConfigService, ConfigurationSettings]) -> Asyn
         is_own = is_own or service.namespaces.is_record(key)
         return not is_own and context.access.is_granted("config-approve", key)
 
-    service.is_protected = is_protected
+    def has_left(person: str) -> bool:
+        # The names of tokens and nodes have a space, which no user's name has.
+        is_user = context.access.enforced and " " not in person and person not in ("", ANYBODY)
+        user = context.access.state.users.get(person)
+        return is_user and (user is None or user.disabled) and not context.access.is_behind()
+
+    service.is_protected, service.proposals.has_left = is_protected, has_left
     service.namespaces.names = NamespaceNames(home=context.config.section("nacos").namespace)
     service.namespaces.start = context.start
     service.wall_ms = runtime.wall_ms

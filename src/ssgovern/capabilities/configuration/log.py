@@ -7,6 +7,7 @@ item has a version prepared for a release (see `preparing`), the item accepts no
 from __future__ import annotations
 
 from collections.abc import Iterator
+from itertools import chain, product
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -32,7 +33,13 @@ from ssgovern.capabilities.configuration.item import (
 from ssgovern.capabilities.configuration.packing import (
     unpack_all,
 )
-from ssgovern.capabilities.configuration.proposals import FrozenProposals, Proposals, proposal_of
+from ssgovern.capabilities.configuration.proposals import (
+    FrozenProposals,
+    Proposals,
+    Status,
+    StoredProposal,
+    proposal_of,
+)
 from ssgovern.capabilities.configuration.releasing.preparing import (
     FrozenReleases,
     PreparedItems,
@@ -63,6 +70,7 @@ class Items(Part):
     def __init__(self) -> None:
         super().__init__()
         self.proposals = Proposals()
+        self.closed_proposals = Proposals()
         self.preparing = PreparedItems(self)
 
     def apply(self, at: LogPosition, time_ms: int, body: bytes) -> Outcome:
@@ -71,9 +79,9 @@ class Items(Part):
             case "published":
                 return self._published(at.revision, time_ms, entry.published)
             case "proposed":
-                return self._proposed(at.revision, time_ms, entry.proposed)
+                return self._proposed(at.revision, time_ms, entry.proposed, entry.closed_kept)
             case "decided":
-                return self._decided(at.revision, time_ms, entry.decided)
+                return self._decided(at.revision, time_ms, entry.decided, entry.closed_kept)
             case "resealed":
                 return self._resealed(entry.resealed)
             case "purged":
@@ -244,7 +252,9 @@ class Items(Part):
 
     # --- proposals -------------------------------------------------------------------------
 
-    def _proposed(self, revision: int, time_ms: int, entry: pb.ConfigPublished) -> Outcome:
+    def _proposed(
+        self, revision: int, time_ms: int, entry: pb.ConfigPublished, kept: pb.ConfigClosedKept
+    ) -> Outcome:
         """Store a version as a proposal, pending another person's decision."""
         name, version = entry.item, entry.version
         key, counterpart = topics_of(name.namespace, name.group, name.service)
@@ -269,7 +279,10 @@ class Items(Part):
                 encoded = encode(without_content(existing.version))
                 return Outcome(encoded=encoded, instance_revision=each.number)
             # A person's new proposal replaces their earlier one.
-            self.proposals.remove(key, each.number)
+            replaced = Status(
+                state=Status.WITHDRAWN, by=version.author, at_ms=time_ms, replaced_by=revision
+            )
+            self._close(key, each, replaced, kept)
         try:
             self.proposals.check_room(key)
         except LimitExceededError as error:
@@ -278,6 +291,25 @@ class Items(Part):
         version.published_at_ms = time_ms
         self.proposals.put(key, proposal_of(entry))
         return Outcome(encoded=encode(without_content(version)), before=previous)
+
+    def _close(
+        self, key: ServiceKey, proposal: StoredProposal, status: Status, kept: pb.ConfigClosedKept
+    ) -> None:
+        """End a pending proposal. Entries from before format 10 keep no closed ones."""
+        self.proposals.remove(key, proposal.number)
+        if not kept.proposals:
+            return
+        entry = proposal.published
+        entry.status.CopyFrom(status)
+        if status.state == Status.APPROVED:
+            clear_content(entry.version)
+        self.closed_proposals.put(key, proposal_of(entry))
+        self.closed_proposals.trim(key, kept, status.at_ms)
+
+    def all_proposals(self) -> Iterator[tuple[ServiceKey, StoredProposal]]:
+        """Yield the pending proposals and then the closed ones, each with its item."""
+        for key, proposals in chain(self.proposals, self.closed_proposals):
+            yield from ((key, each) for each in proposals)
 
     def mark_prepared(self, key: ServiceKey, revision: int, marker: bytes | None) -> None:
         """Set or clear the marker that an item is prepared for a release.
@@ -294,8 +326,10 @@ class Items(Part):
             item.documents[PREPARED] = PushedVersion(0, marker)
         self.update_companion(item)
 
-    def _decided(self, revision: int, time_ms: int, decided: pb.ConfigDecided) -> Outcome:
-        """Publish or discard a proposal."""
+    def _decided(
+        self, revision: int, time_ms: int, decided: pb.ConfigDecided, kept: pb.ConfigClosedKept
+    ) -> Outcome:
+        """Publish, refuse or withdraw a proposal."""
         key = topic_of(CONFIG, key_from_wire(decided.item))
         name, number = key.service, decided.proposal
         found = self.proposals.get(key, number)
@@ -314,8 +348,10 @@ class Items(Part):
                 )
             )
         entry = found.published
+        status = Status(by=decided.author, at_ms=time_ms, comment=decided.comment)
         if decided.refused:
-            self.proposals.remove(key, number)
+            status.state = Status.WITHDRAWN if entry.person == decided.person else Status.REFUSED
+            self._close(key, found, status, kept)
             return Outcome(encoded=encode(without_content(entry.version)))
         if entry.person == decided.person:
             return Outcome(
@@ -332,10 +368,13 @@ class Items(Part):
                     f"{name} was changed since this was proposed: refuse it, and have it proposed "
                     "again",
                     **outcome.error.fields,
+                    outdated=number,
                 )
             )
         if outcome.error is None:
-            self.proposals.remove(key, number)
+            status.state = Status.APPROVED
+            status.version = pb.ConfigVersion.FromString(outcome.encoded).version
+            self._close(key, found, status, kept)
         return outcome
 
     def _resealed(self, resealed: pb.ConfigResealed) -> Outcome:
@@ -352,22 +391,23 @@ class Items(Part):
                 continue
             _reseal(version, new)
             item.replace(version)
-        for new in resealed.proposals:
-            found = self.proposals.get(key, new.proposal)
+        for new, proposals in product(resealed.proposals, (self.proposals, self.closed_proposals)):
+            found = proposals.get(key, new.proposal)
             if found is not None:
                 entry = found.published
                 _reseal(entry.version, new)
-                self.proposals.put(key, proposal_of(entry))
+                proposals.put(key, proposal_of(entry))
         return DONE
 
     def _purged(self, purged: pb.ConfigPurged) -> Outcome:
         """Drop old versions. Subscribers need no push, because their versions are kept."""
         key = topic_of(CONFIG, key_from_wire(purged.item))
         item, name = self._item(key), key.service
-        if item is None:
+        closed = list(self.closed_proposals.of(key))
+        if item is None and not closed:
             return Outcome(error=NotFoundError(f"there is no {name}", name=name))
-        in_use = item.number_of(PRESENT) or item.last
-        if purged.before > in_use:
+        in_use = 0 if item is None else item.number_of(PRESENT) or item.last
+        if item is not None and purged.before > in_use:
             return Outcome(
                 error=InvalidArgumentError(
                     f"version {in_use} of {name} is current, and cannot be purged: publish another "
@@ -375,12 +415,17 @@ class Items(Part):
                     field="before",
                 )
             )
-        count = item.purge(purged.before or in_use)
-        # An outdated proposal cannot be approved, and may repeat what was purged.
-        for each in list(self.proposals.of(key)):
-            if each.published.if_version != item.newest:
-                self.proposals.remove(key, each.number)
-        return Outcome(encoded=encode(pb.PurgeConfigResponse(versions=count, oldest=item.oldest)))
+        response = pb.PurgeConfigResponse(proposals=len(closed))
+        for each in closed:
+            self.closed_proposals.remove(key, each.number)
+        if item is not None:
+            response.versions, response.oldest = item.purge(purged.before or in_use), item.oldest
+            # An outdated proposal cannot be approved, and may repeat what was purged.
+            for each in list(self.proposals.of(key)):
+                if each.published.if_version != item.newest:
+                    self.proposals.remove(key, each.number)
+                    response.proposals += 1
+        return Outcome(encoded=encode(response))
 
     # --- snapshots -------------------------------------------------------------------------
 
@@ -390,7 +435,9 @@ class Items(Part):
             for each in self.topics.values()
             if each.stored
         )
-        return FrozenItems(items, self.proposals.freeze(), self.preparing.freeze())
+        return FrozenItems(
+            items, self.proposals.freeze(), self.closed_proposals.freeze(), self.preparing.freeze()
+        )
 
     def restore(self, piece: bytes) -> None:
         saved = pb.SnapshotConfigItem.FromString(piece)
@@ -401,6 +448,8 @@ class Items(Part):
         key, _ = topics_of(name.namespace, name.group, name.service)
         for encoded in saved.proposals:
             self.proposals.put(key, proposal_of(pb.ConfigPublished.FromString(encoded)))
+        for encoded in saved.closed_proposals:
+            self.closed_proposals.put(key, proposal_of(pb.ConfigPublished.FromString(encoded)))
         if saved.versions:
             item = self.get_or_create(key)
             item.revision = max(item.restore(saved.versions[:]), saved.revision)
@@ -427,6 +476,7 @@ class FrozenItems(NamedTuple):
     items: tuple[tuple[ServiceKey, tuple[bytes, ...], int, int], ...]
     """One tuple for each item: (key, stored versions, oldest version number, last revision)."""
     proposals: FrozenProposals
+    closed_proposals: FrozenProposals
     releases: FrozenReleases
 
     def pieces(self) -> Iterator[bytes]:
@@ -445,12 +495,19 @@ class FrozenItems(NamedTuple):
         for key, proposals in self.proposals:
             for each in proposals:
                 yield encode(pb.SnapshotConfigItem(item=_name_of(key), proposals=[each.encoded]))
+        for key, proposals in self.closed_proposals:
+            for each in proposals:
+                piece = pb.SnapshotConfigItem(item=_name_of(key), closed_proposals=[each.encoded])
+                yield encode(piece)
         yield from self.releases.pieces()
 
     def in_order(self) -> FrozenItems:
         """Return a copy sorted by name."""
         return FrozenItems(
-            tuple(sorted(self.items)), tuple(sorted(self.proposals)), self.releases.in_order()
+            tuple(sorted(self.items)),
+            tuple(sorted(self.proposals)),
+            tuple(sorted(self.closed_proposals)),
+            self.releases.in_order(),
         )
 
 

@@ -27,6 +27,7 @@ from ssgovern.capabilities.configuration.validating.validation import validate
 from ssgovern.core.replication.proposals import Proposal
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError, UnavailableError
 from ssgovern.model import Outcome, ServiceKey, check_name
+from ssgovern.model.authors import person_of
 from ssgovern.model.namespaces import NamespaceNames
 from ssgovern.model.topics import SCHEMA, split_group, topic_of
 from ssgovern.sdk.configuration import limits as config_limits
@@ -210,7 +211,7 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
     """Approve or refuse another person's proposal, or withdraw the caller's own."""
     request = call.request
     item, author = request.item, request.author if call.is_node else call.name
-    is_own = call.service.has_proposed(request, author)
+    is_own = call.service.proposals.author_of(request) == person_of(author)
     permit = call.permit = guards.admit_decision(
         call.actor, key_from_wire(item), approve=not request.refused, is_own=is_own
     )
@@ -232,7 +233,9 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
         # A proposal that is not pending may have been approved by an earlier try of this request.
         wanted = pb.ReadConfigProposalRequest(item=item, proposal=request.proposal)
         with suppress(NotFoundError):
-            return required_rights.check_proposal(call, call.service.proposal(wanted), propose)
+            return required_rights.check_proposal(
+                call, call.service.proposals.read(wanted), propose
+            )
     return propose()
 
 
@@ -240,12 +243,17 @@ def _proposals(call: NativeRequest[pb.ConfigProposalsRequest]) -> None:
     if call.try_admit():
         request = call.request
         reach = call.reach(list(request.reach), request.group, (request.namespace, ""))
-        call.reply(call.service.proposals(request, reach))
+        person = person_of(request.author if call.is_node else call.name)
+        response = call.service.proposals.page(request, reach, person)
+        for each in () if call.is_node else response.proposals:
+            each.is_own = person_of(each.version.author) == person
+            each.may_approve = call.allows(guards.APPROVE.right, key_from_wire(each.item))
+        call.reply(response)
 
 
 def _proposal(call: NativeRequest[pb.ReadConfigProposalRequest]) -> None:
     request = call.request
-    found = call.service.proposal(request)
+    found = call.service.proposals.read(request)
     if not call.is_node:
         _reveal_or_mask(call, request.item, found.version, requested=request.secret)
     call.reply(found, long=len(found.version.content) > config_limits.CONFIG_PUSH_BYTES_MAX)

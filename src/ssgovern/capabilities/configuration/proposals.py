@@ -1,13 +1,13 @@
-"""Stores the proposals of one shard: versions that await a second person's approval.
+"""Stores the proposals of one shard: versions that need a second person's approval.
 
-Pure. `log` applies the decisions. Invariant: a proposal's number is the revision that created it,
-so numbers are never reused.
+Pure. `log` applies the decisions. Invariants: a proposal's number is the revision that created it,
+so numbers are never reused; a proposal is either pending or closed, and a closed one never reopens.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import ServiceKey
@@ -15,15 +15,19 @@ from ssgovern.sdk.configuration import limits
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import configuration_pb2 as pb
 
+Status: TypeAlias = pb.ConfigProposalStatus
+
 
 class StoredProposal(NamedTuple):
-    """A pending proposal."""
+    """A pending or closed proposal."""
 
     number: int
     encoded: bytes
     """An encoded ConfigPublished."""
     key_id: str
     """Id of the key that encrypted the content; empty if it is not encrypted."""
+    person: str
+    closed_at_ms: int
 
     @property
     def published(self) -> pb.ConfigPublished:
@@ -36,11 +40,14 @@ FrozenProposals = tuple[tuple[ServiceKey, tuple[StoredProposal, ...]], ...]
 
 def proposal_of(published: pb.ConfigPublished) -> StoredProposal:
     """Convert a log entry into a stored proposal. The entry must have its proposal number set."""
-    return StoredProposal(published.version.proposal, encode(published), published.version.key_id)
+    version, closed_at_ms = published.version, published.status.at_ms
+    return StoredProposal(
+        version.proposal, encode(published), version.key_id, published.person, closed_at_ms
+    )
 
 
 class Proposals:
-    """The pending proposals of one shard."""
+    """The pending proposals of one shard, or its closed ones."""
 
     def __init__(self) -> None:
         self._by_item: dict[ServiceKey, dict[int, StoredProposal]] = {}
@@ -56,7 +63,7 @@ class Proposals:
         return self._by_item.get(key, {}).values()
 
     def get(self, key: ServiceKey, number: int) -> StoredProposal | None:
-        """Return a proposal, or None if it is not pending."""
+        """Return a proposal, or None if it is not among these."""
         return self._by_item.get(key, {}).get(number)
 
     def put(self, key: ServiceKey, proposal: StoredProposal) -> None:
@@ -69,6 +76,15 @@ class Proposals:
         del found[number]
         if not found:
             del self._by_item[key]
+
+    def trim(self, key: ServiceKey, kept: pb.ConfigClosedKept, time_ms: int) -> None:
+        """Drop an item's surplus closed proposals, and the expired ones of all items."""
+        for surplus in list(self.of(key))[: -kept.proposals]:
+            self.remove(key, surplus.number)
+        for item, proposals in self.freeze():
+            for each in proposals:
+                if each.closed_at_ms + kept.age_ms < time_ms:
+                    self.remove(item, each.number)
 
     def check_room(self, key: ServiceKey) -> None:
         """Raise LimitExceededError if the item already has the maximum number of proposals."""

@@ -162,8 +162,7 @@ def used_keys(parts: Iterable[Items]) -> Counter[str]:
     for part in parts:
         for item in part.topics.values():
             found.update(item.key_ids.values())
-        for _, proposals in part.proposals:
-            found.update(each.key_id for each in proposals if each.key_id)
+        found.update(each.key_id for _, each in part.all_proposals() if each.key_id)
         prepared = (each.published.version for each in part.preparing.prepared.values())
         found.update(each.key_id for each in prepared if each.key_id)
     return found

@@ -27,6 +27,7 @@ from ssgovern.capabilities.configuration.item import (
 )
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.namespace_directory import NamespaceDirectory
+from ssgovern.capabilities.configuration.proposal_reads import ProposalReads
 from ssgovern.capabilities.configuration.releasing.release_steps import ReleaseSteps
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked, copy_kept
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
@@ -42,6 +43,7 @@ from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
     PermissionDeniedError,
+    RevisionConflictError,
     UnsupportedTypeError,
 )
 from ssgovern.model import (
@@ -56,18 +58,18 @@ from ssgovern.model import (
     check_text,
     shard_of,
 )
+from ssgovern.model.authors import person_of
 from ssgovern.model.topics import SCHEMA, home_of, split_group, topic_of
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.configuration.content import INVALID_AS
 from ssgovern.server.service import validation
-from ssgovern.server.service.access import person_of
 from ssgovern.server.service.audit import Changed
 from ssgovern.server.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire, key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import health_pb2
-from ssgovern.wire.records import APPLY_VERSION_WITH_PURGES
+from ssgovern.wire.records import APPLY_VERSION_WITH_CLOSED_PROPOSALS, APPLY_VERSION_WITH_PURGES
 
 if TYPE_CHECKING:
     from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
@@ -106,6 +108,7 @@ class ConfigService:
         self.namespaces = NamespaceDirectory()
         self.secrets_unfit_s = 0
         """How long the ports of an unfit node go on serving secrets."""
+        self.proposals = ProposalReads(registry)
         self.releases = ReleaseSteps(registry, self._propose)
         self.is_protected: Callable[[ServiceKey], bool] = lambda _: False
         """Whether publishing an item requires a second person's approval."""
@@ -302,7 +305,7 @@ class ConfigService:
             entry.published.person = person_of(entry.published.version.author)
             if request.version.keep.proposal:
                 self._check_keeps_proposal(draft)
-            entry = pb.ConfigEntry(proposed=entry.published)
+            entry = pb.ConfigEntry(proposed=entry.published, closed_kept=self._closed_kept)
         self._propose(shard, entry, waiter)
         self.publishes += 1
 
@@ -495,66 +498,9 @@ class ConfigService:
         self, request: pb.CountConfigRequest, reach: Reach | None
     ) -> pb.CountConfigResponse:
         """Count the items that the caller may see (`reach`), by namespace and group."""
-        return finding.count_items(self._registry, request, reach)
+        return finding.count_items(self._registry, self.proposals, request, reach)
 
     # --- proposals ---------------------------------------------------------------------------
-
-    def proposals(
-        self, request: pb.ConfigProposalsRequest, reach: Reach | None
-    ) -> pb.ConfigProposalsResponse:
-        """Return a page of a group's pending proposals, without content, in shard order."""
-        check_name("namespace", request.namespace)
-        check_name("group", request.group)
-        shards = mask_from_wire(request.shards) or ALL_SHARDS
-        check_holds(self._registry.placement, shards)
-        group = topic_of(CONFIG, ServiceKey("", request.group, "")).group
-        begin = int(request.page_token) if request.page_token.isdecimal() else 0
-        response = pb.ConfigProposalsResponse()
-        filled_bytes = 0
-        for shard in range(begin, SHARDS):
-            if filled_bytes > config_limits.CONFIG_PAGE_BYTES_MAX:
-                response.next_page_token = str(shard)
-                break
-            part = self._part(shard) if shards >> shard & 1 else None
-            for key, found in () if part is None else part.proposals:
-                if key[:2] == (request.namespace, group) and (reach is None or reach.matches(key)):
-                    for each in found:
-                        published = each.published
-                        line = response.proposals.add(
-                            item=published.item, base=published.if_version
-                        )
-                        line.version.CopyFrom(without_content(published.version))
-                        filled_bytes += line.ByteSize()
-        return response
-
-    def proposal(self, request: pb.ReadConfigProposalRequest) -> pb.ConfigProposal:
-        """Return a proposal with its content. Secret content stays encrypted."""
-        key = topic_of(CONFIG, validation.service_key(request.item))
-        shard = shard_of(*key)
-        self._registry.placement.check_read(shard, replica_too=False)
-        part = self._part(shard)
-        found = None
-        if part is not None and request.proposal:
-            found = part.proposals.get(key, request.proposal)
-        elif part is not None:
-            found = next(iter(part.proposals.of(key)), None)
-        if found is None:
-            raise NotFoundError(
-                f"no proposal {request.proposal} for {key.service} is pending: it was decided, or "
-                "never made",
-                proposal=request.proposal,
-            )
-        published = found.published
-        return pb.ConfigProposal(
-            item=published.item, version=published.version, base=published.if_version
-        )
-
-    def has_proposed(self, request: pb.DecideConfigRequest, author: str) -> bool:
-        """Whether `author` made the proposal. A user and their tokens count as one person."""
-        key = topic_of(CONFIG, validation.service_key(request.item))
-        part = self._part(shard_of(*key))
-        found = None if part is None else part.proposals.get(key, request.proposal)
-        return found is not None and found.published.person == person_of(author)
 
     def decide(self, request: pb.DecideConfigRequest, author: str, waiter: Waiter) -> None:
         """Submit to the log a decision to approve or refuse a pending proposal."""
@@ -564,14 +510,32 @@ class ConfigService:
         )
         shard = shard_of(*key)
         self._registry.placement.check_write(shard)
+        proposer, kept = self.proposals.author_of(request), self._closed_kept
+        if proposer and not request.refused and self.proposals.has_left(proposer):
+            raise RevisionConflictError(
+                f"{proposer} proposed this, and has since been removed or disabled: refuse it, or "
+                "propose its text yourself",
+                outdated=request.proposal,
+            )
         decided = pb.ConfigDecided(
             item=request.item,
             proposal=request.proposal,
             refused=request.refused,
             author=author,
             person=person_of(author),
+            comment="" if kept is None else request.comment,
         )
-        self._propose(shard, pb.ConfigEntry(decided=decided), waiter)
+        self._propose(shard, pb.ConfigEntry(decided=decided, closed_kept=kept), waiter)
+
+    @property
+    def _closed_kept(self) -> pb.ConfigClosedKept | None:
+        """None while an older node would discard a closed proposal that the others keep."""
+        if self._registry.placement.apply_version < APPLY_VERSION_WITH_CLOSED_PROPOSALS:
+            return None
+        return pb.ConfigClosedKept(
+            proposals=config_limits.CONFIG_CLOSED_PROPOSALS_KEPT,
+            age_ms=config_limits.CONFIG_CLOSED_PROPOSALS_KEPT_MS,
+        )
 
     # --- purging -----------------------------------------------------------------------------
 
@@ -620,12 +584,11 @@ class ConfigService:
             for key, item in part.topics.items():
                 if any(key_id != first for key_id in item.key_ids.values()):
                     return Resealing(ShardId(shard), self._resealed(key, item, first))
-            for key, proposals in part.proposals:
-                for each in proposals:
-                    if each.key_id not in ("", first):
-                        resealed = pb.ConfigResealed(item=each.published.item)
-                        self._reseal(key, each.published.version, resealed.proposals)
-                        return Resealing(ShardId(shard), resealed)
+            for key, each in part.all_proposals():
+                if each.key_id not in ("", first):
+                    resealed = pb.ConfigResealed(item=each.published.item)
+                    self._reseal(key, each.published.version, resealed.proposals)
+                    return Resealing(ShardId(shard), resealed)
         return None
 
     def _resealed(self, key: ServiceKey, item: Item, first: str) -> pb.ConfigResealed:

@@ -25,9 +25,9 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import Reach, ServiceKey, check_key, check_name
+from ssgovern.model.authors import person_of
 from ssgovern.model.names import place_options
 from ssgovern.sdk.rules.language.items import DocumentName, check_service
-from ssgovern.server.service.access import person_of
 from ssgovern.server.service.guards import Actor, Guard
 from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_SIGNS
 

@@ -19,7 +19,14 @@ from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.namespace_options import check_granted
 from ssgovern.cli.options import Target, client_command, print_done
-from ssgovern.cli.output import counted, duration_text, print_facts, print_json, print_table
+from ssgovern.cli.output import (
+    counted,
+    duration_text,
+    print_facts,
+    print_json,
+    print_table,
+    visible,
+)
 from ssgovern.cli.saved_logins import token_variable
 from ssgovern.components import installed
 from ssgovern.core.controller.access import Grant
@@ -35,6 +42,7 @@ from ssgovern.core.controller.service_roles import (
 )
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.model.authors import person_of
 from ssgovern.sdk.client.operating.access import AccessAdministration, TokenUses
 from ssgovern.server.health.restores import restore_marks
 from ssgovern.wire.pb import access_pb2
@@ -291,7 +299,19 @@ async def convert_users(target: Target, names: Sequence[str], everybody: bool) -
 async def remove_user(target: Target, name: str) -> int:
     """Remove a user and its tokens."""
     async with connected(target) as registry:
-        return print_done(target, await AccessAdministration(registry).remove_user(name))
+        sentence = await AccessAdministration(registry).remove_user(name)
+        try:
+            pending = await registry.configuration.all_proposals()
+        except SsGovernError as error:
+            click.echo(f"warning: could not look for open proposals: {error.message}", err=True)
+            pending = []
+    if left := [
+        f"{each.number} for {each.namespace}/{each.group}/{each.name}"
+        for each in pending
+        if person_of(each.version.author) == name and each.state in ("open", "outdated")
+    ]:
+        sentence += f" Its proposals can no longer be approved: {visible(', '.join(left))}."
+    return print_done(target, sentence)
 
 
 # --- tokens ----------------------------------------------------------------------------------

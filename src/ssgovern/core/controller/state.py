@@ -28,6 +28,7 @@ Format 6 adds version 1 of the entries of transactions (`Entry.version`), and th
 Format 7 stores a mark that outlives its instance also if the instance has no owner.
 Format 8 answers a login with a token by a ticket, and no longer by the token itself.
 Format 9 keeps an operator's overrides for a removed instance whose program registers it again.
+Format 10 keeps the proposals that were approved, refused or withdrawn.
 The constants beside `APPLY_VERSION` describe what later formats add.
 """
 

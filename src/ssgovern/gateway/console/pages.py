@@ -169,11 +169,13 @@ async def _figures(site: Site, call: ConsoleCall, queries: RuleQueries) -> Figur
 async def key_form(site: Site, call: ConsoleCall) -> Response:
     """Return the dialog that makes a consumer, or a further key."""
     key, action = _target_of(call)
-    RuleQueries(site, call, key).check(DocumentName(key.service, "consumer"), guards.PUBLISH)
+    queries, document = RuleQueries(site, call, key), DocumentName(key.service, "consumer")
+    queries.check(document, guards.PUBLISH)
     if action not in ("add", "add-key"):
         raise NotFoundError(f"there is no form for {action}")
     name = call.query.get("name", "")[: limits.NAME_CHARS_MAX]
-    return html(call.renderer.piece("gateway_key_form", _path_of(key), action, name))
+    item = queries.item_of(document)
+    return html(call.renderer.piece("gateway_key_form", _path_of(key), item, action, name))
 
 
 async def change_consumer(site: Site, call: ConsoleCall) -> Response:

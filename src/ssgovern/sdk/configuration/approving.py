@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from ssgovern.errors import InvalidArgumentError, UnsupportedTypeError
 from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.capability import CapabilityClient
@@ -20,16 +21,34 @@ class Approving:
     _client: CapabilityClient
 
     async def proposals(
-        self, *, group: str = DEFAULT_GROUP, timeout: float | None = None
+        self, *, group: str = DEFAULT_GROUP, closed: bool = False, timeout: float | None = None
     ) -> list[ConfigProposal]:
-        """Return a group's pending proposals, without their content."""
+        """Return a group's pending proposals, and with `closed` the others, without content."""
         check_name("group", arguments.text("group", group))
-        namespace = self._client.namespace
+        wanted = pb.ConfigProposalsRequest(namespace=self._client.namespace, group=group)
+        wanted.closed = wanted.ALL if closed else wanted.NONE
+        return await self._proposals(wanted, timeout)
 
+    async def all_proposals(self, *, timeout: float | None = None) -> list[ConfigProposal]:
+        """Return the pending proposals of all namespaces, and the caller's own closed ones.
+
+        Raises UnsupportedTypeError while a node is older than 0.9.
+        """
+        wanted = pb.ConfigProposalsRequest(closed=pb.ConfigProposalsRequest.OWN)
+        try:
+            return await self._proposals(wanted, timeout)
+        except InvalidArgumentError as error:
+            raise UnsupportedTypeError(
+                "not every node can list the proposals of all namespaces yet: upgrade all"
+            ) from error
+
+    async def _proposals(
+        self, wanted: pb.ConfigProposalsRequest, timeout: float | None
+    ) -> list[ConfigProposal]:
         def request(token: str, shards: bytes) -> pb.ConfigProposalsRequest:
-            return pb.ConfigProposalsRequest(
-                namespace=namespace, group=group, page_token=token, shards=shards
-            )
+            page = pb.ConfigProposalsRequest(page_token=token, shards=shards)
+            page.MergeFrom(wanted)
+            return page
 
         found = await self._client.ask_for_all(
             "proposals",
@@ -39,6 +58,7 @@ class Approving:
             lambda line: key_from_wire(line.item),
             timeout=timeout,
         )
+        found.sort(key=lambda each: (key_from_wire(each.item), each.version.proposal))
         return [proposal_from_wire(each) for each in found]
 
     async def proposal(
@@ -48,17 +68,20 @@ class Approving:
         *,
         group: str = DEFAULT_GROUP,
         masked: bool = False,
+        closed: bool = False,
         timeout: float | None = None,
     ) -> ConfigProposal:
         """Read a proposal with its content. Raises NotFoundError.
 
-        With `masked`, secret content is omitted and `config-read-secret` is not required.
+        With `masked`, secret content is omitted and `config-read-secret` is not required. With
+        `closed`, the proposal need not be pending. An approved one has no content.
         """
         key = self._client.key(name, group)
         request = pb.ReadConfigProposalRequest(
             item=key_to_wire(key),
             proposal=int(arguments.number("number", number)),
             secret=not masked,
+            closed=closed,
         )
         return proposal_from_wire(
             await self._client.ask(
@@ -90,7 +113,7 @@ class Approving:
         comment: str = "",
         timeout: float | None = None,
     ) -> None:
-        """Discard a proposal. The audit records the caller and the comment."""
+        """Refuse a proposal, or withdraw the caller's own. Its author can read the comment."""
         await self._decide(name, number, group, timeout, refused=True, comment=comment)
 
     async def _decide(

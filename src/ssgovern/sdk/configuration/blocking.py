@@ -100,6 +100,7 @@ class Configuration(Wrapper[AsyncConfiguration]):
     released = waits(AsyncConfiguration.released)
     get = waits(AsyncConfiguration.get)
     proposals = waits(AsyncConfiguration.proposals)
+    all_proposals = waits(AsyncConfiguration.all_proposals)
     proposal = waits(AsyncConfiguration.proposal)
     approve = waits(AsyncConfiguration.approve)
     refuse = waits(AsyncConfiguration.refuse)

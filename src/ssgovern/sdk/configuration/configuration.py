@@ -173,8 +173,8 @@ class Configuration(Approving, ReleaseCalls):
         """Drop the versions older than `before` for good, and return how many there were.
 
         The default keeps only the present version and newer trials; of a deleted item, only the
-        deletion. Requires the right `admin`. The bytes stay on the nodes' disks for a while, and in
-        audit logs and older backups.
+        deletion. Outdated and closed proposals are dropped too. Requires the right `admin`. The
+        bytes stay on the nodes' disks for a while, and in audit logs and older backups.
         """
         key = self._client.key(name, group)
         number = int(arguments.number("before", before))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from types import MappingProxyType
+from typing import Final
 
 from ssgovern.model import LogPosition
 from ssgovern.sdk.client.following.documents import ReceivedDocument
@@ -13,6 +14,7 @@ from ssgovern.sdk.configuration.values import (
     ConfigProposal,
     ConfigRelease,
     ConfigVersion,
+    ProposalCause,
 )
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -47,6 +49,17 @@ def write_version(version: ConfigVersion) -> ReceivedDocument:
     return ReceivedDocument(version.id, encode(version_to_wire(version)))
 
 
+# These two are in the order of the enums in `ConfigProposalStatus`.
+_STATES: Final = ("open", "outdated", "approved", "refused", "withdrawn")
+_CAUSES: Final = ("item_changed", "schema_changed", "author_left")
+_REASONS = {
+    "item_changed": "version {} was published since",
+    "schema_changed": "the schema, or the item that it describes, has changed since",
+    "author_left": "its author was removed or disabled",
+    "replaced": "replaced by proposal {}",
+}
+
+
 def version_from_wire(message: pb.ConfigVersion) -> ConfigVersion:
     """Convert a protobuf message to a `ConfigVersion`."""
     return ConfigVersion(
@@ -76,8 +89,28 @@ def version_from_wire(message: pb.ConfigVersion) -> ConfigVersion:
 
 def proposal_from_wire(message: pb.ConfigProposal) -> ConfigProposal:
     """Convert a protobuf message to a `ConfigProposal`."""
-    version = version_from_wire(message.version)
-    return ConfigProposal(message.item.service, version.proposal, message.base, version)
+    version, item, status = version_from_wire(message.version), message.item, message.status
+    cause: ProposalCause = ""
+    if status.replaced_by:
+        cause = "replaced"
+    elif status.state == status.OUTDATED:
+        cause = _CAUSES[status.cause]
+    return ConfigProposal(
+        item.service,
+        version.proposal,
+        message.base,
+        version,
+        item.namespace,
+        item.group,
+        _STATES[status.state],
+        status.by,
+        status.at_ms,
+        status.version,
+        _REASONS[cause].format(status.replaced_by or status.version) if cause else status.comment,
+        cause,
+        message.is_own,
+        message.may_approve,
+    )
 
 
 def release_from_wire(message: pb.ConfigRelease) -> ConfigRelease:

@@ -24,6 +24,12 @@ recent they are.
 """
 CONFIG_PROPOSALS_MAX = 10
 """Pending proposals per item. Each can be as large as a version."""
+CONFIG_CLOSED_PROPOSALS_KEPT = 10
+"""Approved, refused and withdrawn proposals that an item keeps. The oldest is dropped first."""
+CONFIG_CLOSED_PROPOSALS_KEPT_MS = 90 * 86_400_000
+"""How long a closed proposal is kept. It is dropped with the next proposal or decision in its shard
+after that time.
+"""
 CONFIG_RELEASE_ITEMS_MAX = 100
 """Items published together in one release. Each version that a release creates stores the list of
 all items in that release.

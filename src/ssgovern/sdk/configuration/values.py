@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from ssgovern.errors import NotFoundError
 from ssgovern.model import LogPosition
@@ -119,14 +119,34 @@ class ConfigVersion:
         return datetime.fromtimestamp(self.published_at_ms / 1000.0, UTC)
 
 
+ProposalCause = Literal["", "item_changed", "schema_changed", "author_left", "replaced"]
+
+
 @dataclass(frozen=True, slots=True)
 class ConfigProposal:
-    """A version that awaits a second person's approval. It would replace version `base`."""
+    """A version that needs a second person's approval. It would replace version `base`."""
 
     name: str
     number: int
     base: int
     version: ConfigVersion
+    namespace: str = ""
+    group: str = ""
+    state: Literal["open", "outdated", "approved", "refused", "withdrawn"] = "open"
+    """An outdated proposal is still pending, but cannot be approved. The last three are closed."""
+    state_by: str = ""
+    """The person who decided, or who published the version that outdated it."""
+    state_at_ms: int = 0
+    state_version: int = 0
+    """The version that it became, or that outdated it."""
+    reason: str = ""
+    """The comment of the decision, or else `cause` as a sentence."""
+    cause: ProposalCause = ""
+    """Why it is outdated, or `replaced` if its author's next proposal withdrew it."""
+    is_own: bool = False
+    """In a listing, whether the caller made it."""
+    may_approve: bool = False
+    """In a listing, whether the caller has the right to approve changes of the item."""
 
 
 @dataclass(frozen=True, slots=True)

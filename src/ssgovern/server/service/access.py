@@ -582,12 +582,6 @@ class Access:
         return principal.somewhere.get(action)
 
 
-def person_of(name: str) -> str:
-    """Return USER for a principal named "token ID of USER"; return other names unchanged."""
-    token, of, owner = name.partition(" of ")
-    return owner if of and token.startswith("token ") else name
-
-
 def token_hash(secret: str) -> bytes:
     """Hash a token's secret. A malformed secret gets a hash that matches no token."""
     try:

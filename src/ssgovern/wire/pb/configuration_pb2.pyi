@@ -1,6 +1,7 @@
 from ssgovern.wire.pb import model_pb2 as _model_pb2
 from ssgovern.wire.pb import native_pb2 as _native_pb2
 from google.protobuf.internal import containers as _containers
+from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from collections.abc import Iterable as _Iterable, Mapping as _Mapping
@@ -139,20 +140,68 @@ class ConfigAudience(_message.Message):
     def __init__(self, names: _Optional[_Iterable[str]] = ..., zones: _Optional[_Iterable[str]] = ..., labels: _Optional[_Mapping[str, str]] = ..., percent: _Optional[int] = ...) -> None: ...
 
 class ConfigEntry(_message.Message):
-    __slots__ = ("published", "resealed", "proposed", "decided", "release", "purged")
+    __slots__ = ("published", "resealed", "proposed", "decided", "release", "purged", "closed_kept")
     PUBLISHED_FIELD_NUMBER: _ClassVar[int]
     RESEALED_FIELD_NUMBER: _ClassVar[int]
     PROPOSED_FIELD_NUMBER: _ClassVar[int]
     DECIDED_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
     PURGED_FIELD_NUMBER: _ClassVar[int]
+    CLOSED_KEPT_FIELD_NUMBER: _ClassVar[int]
     published: ConfigPublished
     resealed: ConfigResealed
     proposed: ConfigPublished
     decided: ConfigDecided
     release: ConfigReleaseEntry
     purged: ConfigPurged
-    def __init__(self, published: _Optional[_Union[ConfigPublished, _Mapping]] = ..., resealed: _Optional[_Union[ConfigResealed, _Mapping]] = ..., proposed: _Optional[_Union[ConfigPublished, _Mapping]] = ..., decided: _Optional[_Union[ConfigDecided, _Mapping]] = ..., release: _Optional[_Union[ConfigReleaseEntry, _Mapping]] = ..., purged: _Optional[_Union[ConfigPurged, _Mapping]] = ...) -> None: ...
+    closed_kept: ConfigClosedKept
+    def __init__(self, published: _Optional[_Union[ConfigPublished, _Mapping]] = ..., resealed: _Optional[_Union[ConfigResealed, _Mapping]] = ..., proposed: _Optional[_Union[ConfigPublished, _Mapping]] = ..., decided: _Optional[_Union[ConfigDecided, _Mapping]] = ..., release: _Optional[_Union[ConfigReleaseEntry, _Mapping]] = ..., purged: _Optional[_Union[ConfigPurged, _Mapping]] = ..., closed_kept: _Optional[_Union[ConfigClosedKept, _Mapping]] = ...) -> None: ...
+
+class ConfigClosedKept(_message.Message):
+    __slots__ = ("proposals", "age_ms")
+    PROPOSALS_FIELD_NUMBER: _ClassVar[int]
+    AGE_MS_FIELD_NUMBER: _ClassVar[int]
+    proposals: int
+    age_ms: int
+    def __init__(self, proposals: _Optional[int] = ..., age_ms: _Optional[int] = ...) -> None: ...
+
+class ConfigProposalStatus(_message.Message):
+    __slots__ = ("state", "by", "at_ms", "comment", "version", "replaced_by", "cause")
+    class State(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        OPEN: _ClassVar[ConfigProposalStatus.State]
+        OUTDATED: _ClassVar[ConfigProposalStatus.State]
+        APPROVED: _ClassVar[ConfigProposalStatus.State]
+        REFUSED: _ClassVar[ConfigProposalStatus.State]
+        WITHDRAWN: _ClassVar[ConfigProposalStatus.State]
+    OPEN: ConfigProposalStatus.State
+    OUTDATED: ConfigProposalStatus.State
+    APPROVED: ConfigProposalStatus.State
+    REFUSED: ConfigProposalStatus.State
+    WITHDRAWN: ConfigProposalStatus.State
+    class Cause(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        ITEM_CHANGED: _ClassVar[ConfigProposalStatus.Cause]
+        SCHEMA_CHANGED: _ClassVar[ConfigProposalStatus.Cause]
+        AUTHOR_LEFT: _ClassVar[ConfigProposalStatus.Cause]
+    ITEM_CHANGED: ConfigProposalStatus.Cause
+    SCHEMA_CHANGED: ConfigProposalStatus.Cause
+    AUTHOR_LEFT: ConfigProposalStatus.Cause
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    BY_FIELD_NUMBER: _ClassVar[int]
+    AT_MS_FIELD_NUMBER: _ClassVar[int]
+    COMMENT_FIELD_NUMBER: _ClassVar[int]
+    VERSION_FIELD_NUMBER: _ClassVar[int]
+    REPLACED_BY_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    state: ConfigProposalStatus.State
+    by: str
+    at_ms: int
+    comment: str
+    version: int
+    replaced_by: int
+    cause: ConfigProposalStatus.Cause
+    def __init__(self, state: _Optional[_Union[ConfigProposalStatus.State, str]] = ..., by: _Optional[str] = ..., at_ms: _Optional[int] = ..., comment: _Optional[str] = ..., version: _Optional[int] = ..., replaced_by: _Optional[int] = ..., cause: _Optional[_Union[ConfigProposalStatus.Cause, str]] = ...) -> None: ...
 
 class ConfigPurged(_message.Message):
     __slots__ = ("item", "before")
@@ -213,7 +262,7 @@ class ConfigSettled(_message.Message):
     def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., attempt: _Optional[_Union[ConfigAttempt, _Mapping]] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ...) -> None: ...
 
 class ConfigPublished(_message.Message):
-    __slots__ = ("item", "version", "if_version", "versions_kept", "kept_after_ms", "open", "compared_with", "person")
+    __slots__ = ("item", "version", "if_version", "versions_kept", "kept_after_ms", "open", "compared_with", "person", "status")
     ITEM_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     IF_VERSION_FIELD_NUMBER: _ClassVar[int]
@@ -222,6 +271,7 @@ class ConfigPublished(_message.Message):
     OPEN_FIELD_NUMBER: _ClassVar[int]
     COMPARED_WITH_FIELD_NUMBER: _ClassVar[int]
     PERSON_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
     item: _model_pb2.ServiceKey
     version: ConfigVersion
     if_version: int
@@ -230,21 +280,24 @@ class ConfigPublished(_message.Message):
     open: bool
     compared_with: int
     person: str
-    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., if_version: _Optional[int] = ..., versions_kept: _Optional[int] = ..., kept_after_ms: _Optional[int] = ..., open: _Optional[bool] = ..., compared_with: _Optional[int] = ..., person: _Optional[str] = ...) -> None: ...
+    status: ConfigProposalStatus
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., if_version: _Optional[int] = ..., versions_kept: _Optional[int] = ..., kept_after_ms: _Optional[int] = ..., open: _Optional[bool] = ..., compared_with: _Optional[int] = ..., person: _Optional[str] = ..., status: _Optional[_Union[ConfigProposalStatus, _Mapping]] = ...) -> None: ...
 
 class ConfigDecided(_message.Message):
-    __slots__ = ("item", "proposal", "refused", "author", "person")
+    __slots__ = ("item", "proposal", "refused", "author", "person", "comment")
     ITEM_FIELD_NUMBER: _ClassVar[int]
     PROPOSAL_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
     AUTHOR_FIELD_NUMBER: _ClassVar[int]
     PERSON_FIELD_NUMBER: _ClassVar[int]
+    COMMENT_FIELD_NUMBER: _ClassVar[int]
     item: _model_pb2.ServiceKey
     proposal: int
     refused: bool
     author: str
     person: str
-    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., proposal: _Optional[int] = ..., refused: _Optional[bool] = ..., author: _Optional[str] = ..., person: _Optional[str] = ...) -> None: ...
+    comment: str
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., proposal: _Optional[int] = ..., refused: _Optional[bool] = ..., author: _Optional[str] = ..., person: _Optional[str] = ..., comment: _Optional[str] = ...) -> None: ...
 
 class ConfigResealed(_message.Message):
     __slots__ = ("item", "versions", "proposals")
@@ -257,20 +310,22 @@ class ConfigResealed(_message.Message):
     def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., versions: _Optional[_Iterable[_Union[ConfigVersion, _Mapping]]] = ..., proposals: _Optional[_Iterable[_Union[ConfigVersion, _Mapping]]] = ...) -> None: ...
 
 class SnapshotConfigItem(_message.Message):
-    __slots__ = ("item", "versions", "proposals", "revision", "prepared", "release")
+    __slots__ = ("item", "versions", "proposals", "revision", "prepared", "release", "closed_proposals")
     ITEM_FIELD_NUMBER: _ClassVar[int]
     VERSIONS_FIELD_NUMBER: _ClassVar[int]
     PROPOSALS_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     PREPARED_FIELD_NUMBER: _ClassVar[int]
     RELEASE_FIELD_NUMBER: _ClassVar[int]
+    CLOSED_PROPOSALS_FIELD_NUMBER: _ClassVar[int]
     item: _model_pb2.ServiceKey
     versions: _containers.RepeatedScalarFieldContainer[bytes]
     proposals: _containers.RepeatedScalarFieldContainer[bytes]
     revision: int
     prepared: SnapshotConfigPrepared
     release: SnapshotConfigRelease
-    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., versions: _Optional[_Iterable[bytes]] = ..., proposals: _Optional[_Iterable[bytes]] = ..., revision: _Optional[int] = ..., prepared: _Optional[_Union[SnapshotConfigPrepared, _Mapping]] = ..., release: _Optional[_Union[SnapshotConfigRelease, _Mapping]] = ...) -> None: ...
+    closed_proposals: _containers.RepeatedScalarFieldContainer[bytes]
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., versions: _Optional[_Iterable[bytes]] = ..., proposals: _Optional[_Iterable[bytes]] = ..., revision: _Optional[int] = ..., prepared: _Optional[_Union[SnapshotConfigPrepared, _Mapping]] = ..., release: _Optional[_Union[SnapshotConfigRelease, _Mapping]] = ..., closed_proposals: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class SnapshotConfigPrepared(_message.Message):
     __slots__ = ("attempt", "member", "published")
@@ -391,12 +446,14 @@ class ReleaseConfigResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., member: _Optional[_Union[ConfigMember, _Mapping]] = ...) -> None: ...
 
 class PurgeConfigResponse(_message.Message):
-    __slots__ = ("versions", "oldest")
+    __slots__ = ("versions", "oldest", "proposals")
     VERSIONS_FIELD_NUMBER: _ClassVar[int]
     OLDEST_FIELD_NUMBER: _ClassVar[int]
+    PROPOSALS_FIELD_NUMBER: _ClassVar[int]
     versions: int
     oldest: int
-    def __init__(self, versions: _Optional[int] = ..., oldest: _Optional[int] = ...) -> None: ...
+    proposals: int
+    def __init__(self, versions: _Optional[int] = ..., oldest: _Optional[int] = ..., proposals: _Optional[int] = ...) -> None: ...
 
 class ReadConfigReleaseRequest(_message.Message):
     __slots__ = ("release",)
@@ -624,28 +681,48 @@ class RotateConfigKeyResponse(_message.Message):
     def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., versions: _Optional[int] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class ConfigProposalsRequest(_message.Message):
-    __slots__ = ("namespace", "group", "shards", "reach", "page_token")
+    __slots__ = ("namespace", "group", "shards", "reach", "page_token", "name", "closed", "author")
+    class Closed(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+        __slots__ = ()
+        NONE: _ClassVar[ConfigProposalsRequest.Closed]
+        ALL: _ClassVar[ConfigProposalsRequest.Closed]
+        OWN: _ClassVar[ConfigProposalsRequest.Closed]
+    NONE: ConfigProposalsRequest.Closed
+    ALL: ConfigProposalsRequest.Closed
+    OWN: ConfigProposalsRequest.Closed
     NAMESPACE_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     REACH_FIELD_NUMBER: _ClassVar[int]
     PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    CLOSED_FIELD_NUMBER: _ClassVar[int]
+    AUTHOR_FIELD_NUMBER: _ClassVar[int]
     namespace: str
     group: str
     shards: bytes
     reach: _containers.RepeatedCompositeFieldContainer[_model_pb2.ServiceKey]
     page_token: str
-    def __init__(self, namespace: _Optional[str] = ..., group: _Optional[str] = ..., shards: _Optional[bytes] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., page_token: _Optional[str] = ...) -> None: ...
+    name: str
+    closed: ConfigProposalsRequest.Closed
+    author: str
+    def __init__(self, namespace: _Optional[str] = ..., group: _Optional[str] = ..., shards: _Optional[bytes] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., page_token: _Optional[str] = ..., name: _Optional[str] = ..., closed: _Optional[_Union[ConfigProposalsRequest.Closed, str]] = ..., author: _Optional[str] = ...) -> None: ...
 
 class ConfigProposal(_message.Message):
-    __slots__ = ("item", "version", "base")
+    __slots__ = ("item", "version", "base", "status", "is_own", "may_approve")
     ITEM_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     BASE_FIELD_NUMBER: _ClassVar[int]
+    STATUS_FIELD_NUMBER: _ClassVar[int]
+    IS_OWN_FIELD_NUMBER: _ClassVar[int]
+    MAY_APPROVE_FIELD_NUMBER: _ClassVar[int]
     item: _model_pb2.ServiceKey
     version: ConfigVersion
     base: int
-    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., base: _Optional[int] = ...) -> None: ...
+    status: ConfigProposalStatus
+    is_own: bool
+    may_approve: bool
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., base: _Optional[int] = ..., status: _Optional[_Union[ConfigProposalStatus, _Mapping]] = ..., is_own: _Optional[bool] = ..., may_approve: _Optional[bool] = ...) -> None: ...
 
 class ConfigProposalsResponse(_message.Message):
     __slots__ = ("proposals", "next_page_token")
@@ -656,14 +733,16 @@ class ConfigProposalsResponse(_message.Message):
     def __init__(self, proposals: _Optional[_Iterable[_Union[ConfigProposal, _Mapping]]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
 
 class ReadConfigProposalRequest(_message.Message):
-    __slots__ = ("item", "proposal", "secret")
+    __slots__ = ("item", "proposal", "secret", "closed")
     ITEM_FIELD_NUMBER: _ClassVar[int]
     PROPOSAL_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
+    CLOSED_FIELD_NUMBER: _ClassVar[int]
     item: _model_pb2.ServiceKey
     proposal: int
     secret: bool
-    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., proposal: _Optional[int] = ..., secret: _Optional[bool] = ...) -> None: ...
+    closed: bool
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., proposal: _Optional[int] = ..., secret: _Optional[bool] = ..., closed: _Optional[bool] = ...) -> None: ...
 
 class DecideConfigRequest(_message.Message):
     __slots__ = ("item", "proposal", "refused", "comment", "author")

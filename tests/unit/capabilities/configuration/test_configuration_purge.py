@@ -119,7 +119,10 @@ def test_purging_needs_an_admin_and_is_audited() -> None:
                 key=lambda each: each.number,
             )
             assert (entry.action, entry.target) == ("purge_config", "default/default/db")
-            assert [(each.before, each.after) for each in entry.changes] == [("1", "2")]
+            assert [(each.before, each.after) for each in entry.changes] == [
+                ("1", "2"),
+                ("2", ""),
+            ]
 
     run_world(0, life)
 

@@ -326,7 +326,7 @@ def test_a_change_waits_for_approval(site: Guarded) -> None:
     site.rig.configuration.is_protected = lambda _: True
     form = {"content": "pool: 5\n", "type": "yaml", "version": "2"}
     told = send(site, f"/do{ITEM}/publish", reviewed(site, form)).json()["told"]
-    assert told == "Proposed: somebody else has to approve orders.yaml"
+    assert told == "Submitted for approval: orders.yaml changes once a reviewer approves"
     new = "/config/prod/default/new.yaml"
     made = {"content": "a: 1\n", "type": "yaml", "version": "0"}
     page = send(site, f"/review{new}", made).text
@@ -352,7 +352,7 @@ def test_a_change_waits_for_approval(site: Guarded) -> None:
 def test_a_deletion_does_not_promise_that_programs_keep_their_values(site: Guarded) -> None:
     """Nacos's clients pass the deletion on to their listeners."""
     page = site.ask(ITEM, headers={"accept": "text/html", **bearer("admin")}).text
-    assert "such as Nacos clients, may lose the values immediately" in page
+    assert "such as Nacos clients may lose its values" in page
 
 
 def test_bytes_in_another_encoding_are_shown_as_text(site: Guarded) -> None:

@@ -14,7 +14,7 @@ from ssgovern.capabilities.rules.checking.source import read_yaml
 from ssgovern.capabilities.rules.checking.yaml_edits import rewritten
 from ssgovern.capabilities.rules.console import forms, placing
 from ssgovern.capabilities.rules.console.fields import FORMS, RuleField
-from ssgovern.capabilities.rules.console.sentences import METRIC_WORDS, sentence
+from ssgovern.capabilities.rules.sentences import METRIC_WORDS, sentence
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.rules.language import model
 from ssgovern.sdk.rules.language.alarm_conditions import METRICS

@@ -10,7 +10,7 @@ from test_http_console import HTML, ask
 
 from ssgovern.model import NodeId, Reach, ServiceKey
 from ssgovern.server.api.http.console.connection_guide import NodePorts
-from ssgovern.server.api.http.console.menu import menu_of
+from ssgovern.server.api.http.console.menu import menu_of, pages_of
 from ssgovern.server.api.http.console.namespaces import has_right_in
 from ssgovern.server.service.access import Principal
 from ssgovern.server.service.events import EventReads
@@ -62,15 +62,18 @@ def test_a_right_counts_only_in_the_namespaces_that_it_names() -> None:
     assert not has_right_in(who, "team-a", "config-read")
 
 
+SECTIONS = "what_happened who_is_connected administration"
+
+
 @pytest.mark.parametrize(
     ("action", "service", "expected"),
     [
-        ("config-read", "*", "config rules gateway"),
-        ("read", "orders", "overview services uses rules rollouts telemetry events namespaces"),
+        ("config-read", "*", "config approvals rules gateway"),
+        ("read", "orders", f"overview services rules rollouts telemetry {SECTIONS}"),
         (
             "read",
             "*",
-            "overview services uses rules gateway rollouts telemetry events namespaces sites",
+            f"overview services rules gateway rollouts telemetry {SECTIONS}",
         ),
     ],
 )
@@ -78,8 +81,20 @@ def test_the_menu_shows_what_a_user_may_open(action: str, service: str, expected
     """A right in one namespace opens no page about the whole cluster."""
     who = Principal("ann", "user:ann")
     who.somewhere = {action: Reach([ServiceKey("prod", "*", service)])}
-    names = [each.name for each in menu_of(who) if not each.name.startswith("telemetry_")]
+    names = [each.name for each in menu_of(who).entries if not each.name.startswith("telemetry_")]
     assert names == expected.split()
+    tabs = [each.name for page in ("cluster", "sessions") for each in menu_of(who, page).tabs]
+    assert {*tabs} <= {"namespaces", "sites", "uses"}
+
+
+def test_an_administrator_reaches_every_page_from_14_entries() -> None:
+    """A page is an entry of the menu, or a tab of one."""
+    entries = [each.name for each in menu_of(None).entries]
+    assert len(entries) <= 14
+    for page in pages_of(None):
+        menu = menu_of(None, page.name)
+        assert menu.current in entries
+        assert menu.current == page.name or page in menu.tabs
 
 
 def test_bookkeeping_is_no_service_and_no_event() -> None:

@@ -52,6 +52,5 @@ CONSOLE = ConsoleExtension(
     pages=lambda: here.pages.add,
     texts={"sites": Text("Sites", "站点"), **{f"sites_{key}": text for key, text in _OWN.items()}},
     package=__name__,
-    menu_group="platform",
     menu_rights=(("read", LINK_REPORTS_GROUP, "*"),),
 )

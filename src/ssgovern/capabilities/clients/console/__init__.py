@@ -20,7 +20,6 @@ CONSOLE = ConsoleExtension(
     pages=lambda: here.routes.add,
     texts=TEXTS,
     package=__name__,
-    menu_entries=(MenuEntry("uses", "/uses", group="applications"),),
-    menu_group="security",
+    menu_entries=(MenuEntry("uses", "/uses"),),
     menu_rights=(("admin", "", ""),),
 )

@@ -26,7 +26,7 @@ from ssgovern.capabilities.configuration.commands.output import (
     published_at,
     warn_of_nacos_names,
 )
-from ssgovern.capabilities.configuration.commands.proposals import approve, proposals, refuse
+from ssgovern.capabilities.configuration.commands.proposals import approve, inbox, proposals, refuse
 from ssgovern.capabilities.configuration.commands.purge import purge
 from ssgovern.capabilities.configuration.commands.release import release
 from ssgovern.capabilities.configuration.commands.render import render
@@ -108,6 +108,7 @@ for each_command in (
     new_key,
     promote_keys,
     proposals,
+    inbox,
     purge,
     refuse,
     release,

@@ -1,6 +1,9 @@
-"""`config proposals`, `approve` and `refuse`: changes that need a second person's approval."""
+"""`config proposals`, `inbox`, `approve` and `refuse`: changes that need a second person."""
 
 from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime
 
 import click
 
@@ -11,76 +14,168 @@ from ssgovern.capabilities.configuration.commands.output import (
     published_at,
 )
 from ssgovern.capabilities.configuration.commands.text import note_if_binary, show_difference
+from ssgovern.capabilities.configuration.inbox import inbox_of
+from ssgovern.capabilities.configuration.validating.formats import changed_sentences
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, print_json, print_table, visible
+from ssgovern.errors import NotFoundError
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.values import ConfigProposal
 
 _HELP = """\b
-An item is protected if a custom role grants `config-approve` for it. A change to it stays a
-proposal until another user with that right approves it.
-  ss-govern access roles set release --grant 'prod * config-read,config-approve'
+Examples:
+  ss-govern namespaces approval prod on --reviewer ann    from now on, a change is a proposal
+  ss-govern config proposals -n prod
+  ss-govern config proposals orders.yaml -n prod          the changes, and earlier decisions
+  ss-govern config proposals orders.yaml 42 -n prod > orders.yaml    continue from a refused text
 """
+_PENDING = ("open", "outdated")
 
 
 @click.command(epilog=_HELP)
 @click.argument("name", default="")
+@click.argument("number", type=click.IntRange(min=1), required=False)
+@click.option("--closed", is_flag=True, help="Also list approved, refused and withdrawn proposals.")
 @client_command
-async def proposals(target: Target, name: str) -> int:
-    """List pending proposals; with NAME, show their changes to that item."""
+async def proposals(target: Target, name: str, number: int | None, closed: bool) -> int:
+    """List the proposals of a group or an item.
+
+    With NAME, show what the pending ones change, and what became of the others. With NUMBER too,
+    print only that proposal's text.
+    """
     async with connected(target) as registry:
-        found = [
-            each
-            for each in await registry.configuration.proposals(group=target.group_name)
-            if name in ("", each.name)
-        ]
-        authors = await shown_authors(registry, (each.version.author for each in found))
+        items, group = registry.configuration, target.group_name
+        if number:
+            return await _print_text(target, registry, name, number)
+        # Scripts read the JSON as the list of pending proposals.
+        closed = closed or bool(name and not target.json)
+        listed = await items.proposals(group=group, closed=closed)
+        found = [each for each in listed if name in ("", each.name)]
+        authors = await _authors(registry, found)
         if name and not target.json:
             for each in found:
-                await _show(target, registry, each, authors[each.version.author])
+                await _show(target, registry, each, authors)
     if target.json:
-        documents = [document(each.name, each.version) | {"base": each.base} for each in found]
-        print_json({"proposals": documents})
-    elif not found:
+        print_json({"proposals": [*map(_document, found)]})
+    elif not any(each.state in _PENDING for each in found):
         click.echo("No proposals are pending.", err=True)
-    elif not name:
-        rows = [
-            (
-                Cell(each.name, "strong"),
-                str(each.number),
-                published_at(each.version),
-                authors[each.version.author] or "-",
-                describe(each.version),
-            )
-            for each in found
-        ]
-        print_table(("ITEM", "PROPOSAL", "PROPOSED", "BY", "COMMENT"), rows, right=("PROPOSAL",))
+    if found and not (name or target.json):
+        _print_rows(found, authors)
     return EXIT_OK
 
 
-async def _show(target: Target, registry: Registry, proposal: ConfigProposal, author: str) -> None:
-    """Print a proposal and its diff."""
+@click.command()
+@client_command
+async def inbox(target: Target) -> int:
+    """List what awaits your review, and your own proposals.
+
+    This covers all namespaces and groups that you may read.
+    """
+    async with connected(target) as registry:
+        found = inbox_of(await registry.configuration.all_proposals())
+        authors = await _authors(registry, found.to_review + found.own + found.others)
+    if target.json:
+        print_json({name: [*map(_document, each)] for name, each in found._asdict().items()})
+        return EXIT_OK
+    if not found.to_review:
+        click.echo("Nothing is waiting for your review.")
+    headings = "Waiting for your review:", "Your proposals:", "Other pending proposals:"
+    for heading, each in zip(headings, found, strict=True):
+        if each:
+            click.echo(heading)
+            _print_rows(each, authors, has_place=True)
+    return EXIT_OK
+
+
+async def _authors(registry: Registry, found: Sequence[ConfigProposal]) -> dict[str, str]:
+    return await shown_authors(
+        registry, (e for it in found for e in (it.version.author, it.state_by))
+    )
+
+
+def _document(proposal: ConfigProposal) -> dict[str, object]:
+    fields = "base", "namespace", "group", "state", "state_by", "state_at_ms", "state_version"
+    own = {each: getattr(proposal, each) for each in (*fields, "reason")}
+    return document(proposal.name, proposal.version) | own
+
+
+def _print_rows(
+    found: Sequence[ConfigProposal], authors: Mapping[str, str], *, has_place: bool = False
+) -> None:
+    rows = [
+        (
+            Cell(
+                f"{each.namespace}/{each.group}/{each.name}" if has_place else each.name, "strong"
+            ),
+            str(each.number),
+            published_at(each.version),
+            authors[each.version.author] or "-",
+            describe(each.version),
+            _state(each, authors),
+        )
+        for each in found
+    ]
+    headings = "ITEM", "PROPOSAL", "PROPOSED", "BY", "COMMENT", "STATE"
+    print_table(headings, rows, right=("PROPOSAL",))
+
+
+def _state(proposal: ConfigProposal, authors: Mapping[str, str]) -> str:
+    text: str = proposal.state
+    if proposal.state_at_ms:
+        when = datetime.fromtimestamp(proposal.state_at_ms / 1000).astimezone()
+        text += f" by {authors[proposal.state_by] or '-'}, {when:%Y-%m-%d %H:%M}"
+    if proposal.state == "approved":
+        text += f", as version {proposal.state_version}"
+    return f"{text}: {proposal.reason}" if proposal.reason else text
+
+
+async def _print_text(target: Target, registry: Registry, name: str, number: int) -> int:
+    items, group = registry.configuration, target.group_name
+    found = await items.proposal(name, number, group=group, closed=True)
+    version = found.version
+    if found.state == "approved":
+        version = await items.get(name, found.state_version, group=group)
+    if version.deleted:
+        raise NotFoundError(f"proposal {number} deletes {name}, so it has no text")
+    if target.json:
+        print_json(
+            _document(found) | {"content": (version.content or b"").decode(errors="replace")}
+        )
+    else:
+        click.echo(version.content, nl=False)
+    return EXIT_OK
+
+
+async def _show(
+    target: Target, registry: Registry, proposal: ConfigProposal, authors: Mapping[str, str]
+) -> None:
+    """Print a proposal, and its diff if it is pending."""
     configuration, group = registry.configuration, target.group_name
     name, version = proposal.name, proposal.version
-    heading = f"proposal {proposal.number} by {author}, {published_at(version)}"
+    heading = f"proposal {proposal.number} by {authors[version.author]}, {published_at(version)}"
     click.echo(visible(f"{heading}: {describe(version)}"))
+    if proposal.state != "open":
+        click.echo(visible(f"  {_state(proposal, authors)}"))
+    if proposal.state not in _PENDING:
+        return
     if version.secret:
         click.echo("The content is secret: no difference is shown.", err=True)
         return
-    whole = await configuration.proposal(name, proposal.number, group=group, masked=True)
-    old = b""
+    new = (await configuration.proposal(name, proposal.number, group=group, masked=True)).version
+    old = old_compiled = b""
     if proposal.base:
         before = await configuration.get(name, proposal.base, group=group, masked=True)
-        old = b"" if before.secret else before.content or b""
-    new = whole.version.content or b""
-    if note_if_binary(old, new):
-        return
-    show_difference(
-        old.decode(), new.decode(), name, str(proposal.base), f"proposal {proposal.number}"
-    )
+        old, old_compiled = b"" if before.secret else before.content or b"", before.compiled
+    sentences = changed_sentences(name, old_compiled, new.compiled, "en")
+    for verb, some in zip(("removes", "adds"), sentences, strict=True):
+        for each in some:
+            click.echo(visible(f"  {verb} {each}"))
+    if not note_if_binary(old, content := new.content or b""):
+        labels = str(proposal.base), f"proposal {proposal.number}"
+        show_difference(old.decode(), content.decode(), name, *labels)
 
 
 @click.command()
@@ -98,10 +193,10 @@ async def approve(target: Target, name: str, number: int) -> int:
 @click.command()
 @click.argument("name")
 @click.argument("number", type=click.IntRange(min=1))
-@click.option("-c", "--comment", default="", help="Comment for the audit log.")
+@click.option("-c", "--comment", default="", help="The reason, which its author can read.")
 @client_command
 async def refuse(target: Target, name: str, number: int, comment: str) -> int:
-    """Reject and discard proposal NUMBER."""
+    """Refuse proposal NUMBER, or withdraw your own."""
     async with connected(target) as registry:
         await registry.configuration.refuse(name, number, group=target.group_name, comment=comment)
     if target.json:

@@ -6,8 +6,9 @@ import click
 
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
-from ssgovern.cli.options import Target, client_command
+from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.cli.output import counted, print_json, visible
+from ssgovern.errors import NotFoundError
 
 _HELP = """\b
 After a password was published in clear:
@@ -28,11 +29,17 @@ and in audit logs and older backups, so change the password in any case. Require
 )
 @client_command
 async def purge(target: Target, name: str, before: int | None) -> int:
-    """Drop the old versions of an item for good, also of a deleted one."""
+    """Drop an item's old versions for good.
+
+    This also drops its closed and outdated proposals, and works for a deleted item too.
+    """
     async with connected(target) as registry:
         configuration, group = registry.configuration, target.group_name
         count = await configuration.purge(name, before=before or 0, group=group)
-        kept = (await configuration.history(name, group=group))[::-1]
+        try:
+            kept = (await configuration.history(name, group=group))[::-1]
+        except NotFoundError:
+            return print_done(target, f"purged the closed proposals of {visible(name)}")
     in_clear = [each.version for each in kept if not (each.secret or each.deleted)]
     if target.json:
         print_json({"name": name, "purged": count, "oldest": kept[0].version, "in_clear": in_clear})

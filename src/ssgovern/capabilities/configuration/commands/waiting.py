@@ -63,9 +63,11 @@ async def wait_for_approval(
         # A person takes longer than a node's restart, so an outage does not end the wait.
         with suppress(UnavailableError, DeadlineExceededError):
             try:
-                await items.proposal(name, proposal, group=group, masked=True)
+                pending = await items.proposal(name, proposal, group=group, masked=True)
             except NotFoundError:
                 break
+            if pending.state == "outdated":
+                raise NotApprovedError(f"{subject} can no longer be approved: {pending.reason}")
         if (left_s := deadline_s - loop.time()) <= 0:
             raise NotApprovedError(
                 f"{subject} is still waiting for approval. It stays pending, and takes effect if"
@@ -78,6 +80,10 @@ async def wait_for_approval(
             if each.proposal == proposal:
                 click.echo(f"{subject} was approved, as version {each.version}", err=True)
                 return each
+    with suppress(NotFoundError):
+        closed = await items.proposal(name, proposal, group=group, masked=True, closed=True)
+        why = f"{closed.state} by {closed.state_by}: {closed.reason}".removesuffix(": ")
+        raise NotApprovedError(f"{subject} was {visible(why)}")
     raise NotApprovedError(f"{subject} was refused, withdrawn or replaced")
 
 

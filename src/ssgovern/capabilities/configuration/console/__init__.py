@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from ssgovern.capabilities.configuration.console import approval_texts
 from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXTS
 from ssgovern.capabilities.configuration.console.texts import TEXTS
 from ssgovern.capability import LazyModule
@@ -23,10 +24,13 @@ _ITEM = "/api/v1/namespaces/{namespace}/config/{group}/{service}"
 CONSOLE = ConsoleExtension(
     "config",
     pages=lambda: here.pages.add,
-    texts=TEXTS | SCRIPT_TEXTS,
+    texts=TEXTS | SCRIPT_TEXTS | approval_texts.TEXTS,
     package=__name__,
     menu_group="applications",
-    menu_entries=(MenuEntry("namespaces", "/namespaces", group="platform"),),
+    menu_entries=(
+        MenuEntry("approvals", "/approvals", "/approvals/count", right="config-read"),
+        MenuEntry("namespaces", "/namespaces"),
+    ),
     menu_rights=(("config-read", "", ""),),
     template_globals=lambda: here.template_globals.template_globals,
     form_bytes_max=limits.HTTP_CONFIG_BODY_BYTES_MAX,

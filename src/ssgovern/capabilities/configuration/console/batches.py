@@ -15,7 +15,7 @@ from starlette.responses import Response
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.console.proposals import replacement_warnings
-from ssgovern.capabilities.configuration.console.queries import of_proposals, of_versions
+from ssgovern.capabilities.configuration.console.queries import forget_item
 from ssgovern.capabilities.configuration.console.searches import forget_survey, notices_on
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.content.layouts import with_app
@@ -134,8 +134,7 @@ class Batches:
                 reason = f"{each.key.service}: {call.renderer.fault(error)}"
                 told = call.renderer.say("batch_stopped", n=done, reason=reason)
                 return action_response(told, failed=True)
-            call.queries.forget(of_versions(each.key))
-            call.queries.forget(of_proposals(each.key.namespace, each.key.group))
+            forget_item(call, each.key)
             forget_survey(call, stored)
             proposed += not answer.version.version
         text_key = "did_config_deletions" if batch.deletes else "did_config_batch"

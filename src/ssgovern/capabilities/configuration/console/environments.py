@@ -15,7 +15,7 @@ from starlette.responses import Response
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.console.proposals import replacement_warnings
-from ssgovern.capabilities.configuration.console.queries import of_proposals, of_versions
+from ssgovern.capabilities.configuration.console.queries import forget_item
 from ssgovern.capabilities.configuration.console.searches import forget_survey
 from ssgovern.capabilities.configuration.content.difference import shown_difference
 from ssgovern.capabilities.configuration.environments.comparing import Pairs, Place, compare
@@ -136,8 +136,7 @@ async def _publish(site: Site, call: ConsoleCall) -> Response:
     if form.get("seen") != [it.seen]:
         raise RevisionConflictError(say("compare_again"), command="compare")
     answer = await stored.publish(it.key, it.wanted, if_version=it.present.version)
-    call.queries.forget(of_versions(it.key))
-    call.queries.forget(of_proposals(it.key.namespace, it.key.group))
+    forget_item(call, it.key)
     forget_survey(call, stored)
     done = "did_config_publish" if answer.version.version else "did_config_propose"
     return action_response(say(done, name=it.key.service, n=answer.version.version))

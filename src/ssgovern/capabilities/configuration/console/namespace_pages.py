@@ -1,4 +1,4 @@
-"""The page that lists the namespaces, and the form that names one."""
+"""The page that lists the namespaces, and the form that names one and sets its approval."""
 
 from __future__ import annotations
 
@@ -6,16 +6,30 @@ from functools import partial
 
 from starlette.responses import Response
 
+from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
+from ssgovern.capabilities.configuration.approval_switch import (
+    Approval,
+    SwitchProblem,
+    approval_of,
+    may_review,
+    set_approval,
+)
 from ssgovern.capabilities.configuration.item import CONFIG
-from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.capabilities.configuration.items_for import APPROVE, ItemsFor
 from ssgovern.capabilities.configuration.namespace_directory import NamespaceDirectory
+from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
+from ssgovern.core.controller.access_codec import state_to_show
 from ssgovern.errors import InvalidArgumentError, ShuttingDownError, UnavailableError
 from ssgovern.model.namespaces import NamedNamespace, NamespaceNames
 from ssgovern.sdk.configuration.namespaces import store_namespace
+from ssgovern.server.api.http.console.access_forms import AccessFor
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of, is_granted
 from ssgovern.server.api.http.console.rendering import View
 from ssgovern.server.api.http.console.site import Page, Site, action_response, html
+from ssgovern.wire.pb import access_pb2
+
+_DID_SWITCH = {True: "did_approval_on", False: "did_approval_off"}
 
 
 def add(site: Site) -> None:
@@ -44,17 +58,34 @@ async def _listing(site: Site, call: ConsoleCall) -> View:
         summary = site.summary.within(reach)
         services = {each: len(summary.of_namespace(each)) for each in items}
     is_admin = site.access is None or site.access.is_admin(call.who)
-    return View({"namespaces": call.renderer.piece("config_namespaces", items, services, is_admin)})
+    roles = _access_of(site, with_users=False)
+    approvals = {each: approval_of(roles, each) for each in items}
+    piece = call.renderer.piece("config_namespaces", items, services, approvals, is_admin)
+    return View({"namespaces": piece})
+
+
+def _access_of(site: Site, *, with_users: bool) -> access_pb2.AccessChanged:
+    """Return this node's roles that grant approval, and if asked its users."""
+    state = EMPTY_ACCESS if site.access is None else site.access.state
+    roles = (e for e in state.roles.values() if any(APPROVE in it.actions for it in e.grants))
+    users = state.users if with_users else {}
+    return state_to_show(AccessState(users, roles={each.name: each for each in roles}))
 
 
 async def _form(site: Site, call: ConsoleCall) -> Response:
     guards.NAME_NAMESPACE.check(site.actor(call))
-    return html(call.renderer.page("config_namespace_form", id=call.query.get("id", "")))
+    id_, state = call.query.get("id", ""), _access_of(site, with_users=True)
+    approval = approval_of(state, id_)
+    users = [e.name for e in state.users if may_review(e) or e.name in approval.reviewers]
+    is_enforced = site.access is not None and site.access.enforced
+    values = {"id": id_, "approval": approval, "users": sorted(users), "is_enforced": is_enforced}
+    return html(call.renderer.page("config_namespace_form", **values))
 
 
 async def _store(site: Site, call: ConsoleCall) -> Response:
     guards.NAME_NAMESPACE.check(site.actor(call))
-    form = {name: values[0].strip() for name, values in (await form_of(call, 5)).items()}
+    lists = await form_of(call, 8 + limits.ACCESS_USERS_MAX)
+    form = {name: values[0].strip() for name, values in lists.items()}
     id_, name, description = (form.get(each, "") for each in ("id", "name", "description"))
     wanted = NamedNamespace(id_, name, description, "production" in form)
     stored = ItemsFor.request(site, call.scope)
@@ -62,4 +93,25 @@ async def _store(site: Site, call: ConsoleCall) -> Response:
     if "is_new" in form and wanted.id in names:
         raise InvalidArgumentError(call.renderer.say("namespace_exists", id=wanted.id), field="id")
     await store_namespace(stored.configuration, names, wanted)
-    return action_response(call.renderer.say("did_namespace", name=wanted.name or wanted.id))
+    told = call.renderer.say("did_namespace", name=wanted.name or wanted.id)
+    if "approval" not in form and "had_approval" not in form:
+        return action_response(told)
+    approval = await _switch(site, call, id_, lists.get("reviewer", []), on="approval" in form)
+    if approval.is_on or not approval.other_roles:
+        return action_response(call.renderer.say(_DID_SWITCH[approval.is_on], told=told))
+    roles = ", ".join(approval.other_roles)
+    return action_response(call.renderer.say("approval_kept", roles=roles), warns=True)
+
+
+async def _switch(
+    site: Site, call: ConsoleCall, namespace: str, reviewers: list[str], *, on: bool
+) -> Approval:
+    administration = AccessFor(await site.backend.cluster_client.registry(), site.actor(call))
+    now_ms = site.backend.runtime.wall_ms()
+    try:
+        return await set_approval(administration, namespace, now_ms, on=on, reviewers=reviewers)
+    except InvalidArgumentError as error:
+        message = SwitchProblem.translate(error.message, call.renderer.language)
+        raise InvalidArgumentError(message, **error.fields) from error
+    finally:
+        call.queries.forget_access()

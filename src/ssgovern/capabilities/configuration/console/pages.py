@@ -19,20 +19,21 @@ from starlette.responses import Response
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.console import (
+    approvals,
     environments,
     listing,
     namespace_pages,
     overview,
 )
 from ssgovern.capabilities.configuration.console.proposals import (
+    decide,
     own_proposals,
+    previews,
     replacement_warnings,
-    waiting_for,
 )
 from ssgovern.capabilities.configuration.console.queries import (
     ItemQueries,
-    of_proposals,
-    of_versions,
+    forget_item,
 )
 from ssgovern.capabilities.configuration.console.searches import (
     forget_survey,
@@ -40,7 +41,7 @@ from ssgovern.capabilities.configuration.console.searches import (
     notices_on,
     search_hits,
 )
-from ssgovern.capabilities.configuration.console.template_globals import audience_text
+from ssgovern.capabilities.configuration.console.template_globals import audience_text, is_editable
 from ssgovern.capabilities.configuration.console.transfer import Transfers
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
 from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP
@@ -75,7 +76,6 @@ from ssgovern.server.api.http.console.calls import (
 )
 from ssgovern.server.api.http.console.rendering import Renderer, View
 from ssgovern.server.api.http.console.site import Page, SearchSource, Site, action_response, html
-from ssgovern.server.service.access import person_of
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _ASKER = "console"
@@ -126,6 +126,7 @@ def add(site: Site) -> None:
     Transfers(site)
     namespace_pages.add(site)
     environments.add(site)
+    approvals.add(site)
 
 
 class ConfigPages:
@@ -141,12 +142,13 @@ class ConfigPages:
         """Render an item's page, with one version or a diff, any trial, and the history."""
         key, renderer, view = key_of(call), call.renderer, View()
         stored, queries = self._stored(call), ItemQueries(self._site, call, key)
-        may_approve = stored.allows(APPROVE, key)
-        waiting = await waiting_for(call, queries, self._compare)
-        me = "" if call.who is None else person_of(call.who.name)
+        may_approve, may_publish = stored.allows(APPROVE, key), stored.allows(PUBLISH, key)
+        chosen = _number(call.query.get("proposal", ""))
+        waiting, closed = await previews(call, queries, self._compare, chosen)
         view.pieces["config-proposals"] = renderer.piece(
-            "config_proposals", key, waiting, may_approve, me
+            "config_proposals", key, waiting, may_approve, may_publish
         )
+        view.pieces["config-closed"] = renderer.piece("config_closed_proposals", closed)
         followers = await queries.followers()
         fault = renderer.fault(followers) if isinstance(followers, SsGovernError) else ""
         view.pieces["config-followers"] = renderer.piece("config_followers", followers, fault)
@@ -156,7 +158,7 @@ class ConfigPages:
         )
         view.pieces["config-warnings"] = renderer.piece("config_warnings", warnings)
         if isinstance(found, SsGovernError):
-            is_new = bool(waiting) and isinstance(found, NotFoundError)
+            is_new = bool(waiting or closed) and isinstance(found, NotFoundError)
             view.pieces["config-facts"] = (
                 renderer.piece("config_unpublished")
                 if is_new
@@ -167,7 +169,6 @@ class ConfigPages:
             view.pieces["config-history"] = renderer.piece("config_history", key, None)
             return view
         versions = found.versions
-        may_publish = stored.allows(PUBLISH, key)
         number, against = (_number(call.query.get(name, "")) for name in ("version", "against"))
         by_number = {each.version: each for each in versions}
         shown = by_number.get(number) or by_number.get(found.present) or versions[0]
@@ -243,8 +244,11 @@ class ConfigPages:
         self._check_edit(call, key)
         present = await self._present(call, key)
         proposal = 0 if present.secret else await self._editable_proposal(call, key)
-        if proposal and call.query.get("from") == "proposal":
-            proposed = await self._stored(call).proposal(key, proposal)
+        continued = _number(call.query.get("proposal", ""))
+        if call.query.get("from") == "proposal" and (continued := continued or proposal):
+            proposed = await self._stored(call).proposal(key, continued, closed=True)
+            if not is_editable(proposed):
+                raise InvalidArgumentError(call.renderer.say("proposal_no_text"), field="content")
             present, proposal = proposed.version, 0
             # The review then offers to merge any version that was published since.
             present.version = proposed.base
@@ -258,6 +262,7 @@ class ConfigPages:
             "back": _back(call),
             "v": present,
             "proposal": proposal,
+            "continued": continued,
             "text": text,
             "is_crlf": 2 * text.count("\r\n") > text.count("\n"),
             "hint": call.query.get("hint", "")[:200],
@@ -269,11 +274,8 @@ class ConfigPages:
 
     async def _editable_proposal(self, call: ConsoleCall, key: ServiceKey) -> int:
         """Return the number of the user's proposal if the form can hold all of it; otherwise 0."""
-        for each in await own_proposals(call, self._stored(call), [key]):
-            version = each.version
-            if not (version.secret or version.deleted or version.HasField("audience")):
-                return version.proposal
-        return 0
+        own = await own_proposals(call, self._stored(call), [key])
+        return next((each.version.proposal for each in own if is_editable(each)), 0)
 
     async def review(self, call: ConsoleCall) -> Response:
         """Return the diff for a submitted form, with the publish button, or `only` its fault."""
@@ -294,7 +296,9 @@ class ConfigPages:
         is_same = present.version > 0 and _fingerprint(present) == _fingerprint(wanted)
         seen, back = _fingerprint(wanted), _back(call)
         owner = re.split("[./]", key.service.removeprefix("@"))[0]
-        warnings = [] if is_same else await replacement_warnings(call, self._stored(call), [key])
+        continued = _number(_field(form, "continued"))
+        replaced = await replacement_warnings(call, self._stored(call), [key], continued)
+        warnings = [] if is_same else replaced
         warnings += await self._stored(call).warnings(key, wanted)
         return html(
             renderer.piece("config_warnings", warnings)
@@ -352,7 +356,7 @@ class ConfigPages:
             found = await stored.version(key, before, reveal=True)
             return html(renderer.piece("config_revealed", text_of(found)))
         if action in ("approve", "refuse"):
-            return await self._decide(call, key, before, approve=action == "approve")
+            return await decide(call, stored, key, before, approve=action == "approve")
         stored.check(guards.DELETE if action == "delete" else guards.PUBLISH, key)
         secret = None
         match action:
@@ -385,11 +389,10 @@ class ConfigPages:
         if wanted.HasField("audience") and wanted.audience == pb.ConfigAudience(percent=100):
             raise InvalidArgumentError(renderer.say("trial_everybody"), field="percent")
         answer = await stored.publish(key, wanted, if_version=at, secret=secret)
-        call.queries.forget(of_versions(key))
+        forget_item(call, key)
         forget_survey(call, stored)
         number = answer.version.version
         if not number:
-            call.queries.forget(of_proposals(key.namespace, key.group))
             return action_response(renderer.say("did_config_propose", name=key.service))
         if answer.version.HasField("audience"):
             who = audience_text(renderer, answer.version.audience)
@@ -414,9 +417,8 @@ class ConfigPages:
             pb.ConfigAudience(percent=100, labels={rollout.label: service.service})
         )
         answer = await stored.publish(key, wanted, if_version=at, secret=_secret_of(form))
-        call.queries.forget(of_versions(key))
+        forget_item(call, key)
         if not (number := answer.version.version):
-            call.queries.forget(of_proposals(key.namespace, key.group))
             return action_response(call.renderer.say("rollout_proposed", name=service.service))
         try:
             return await rollout.start(call, service, key.service)
@@ -424,16 +426,6 @@ class ConfigPages:
             # A trial that nobody rolls out would block the editor.
             await stored.publish(key, pb.ConfigVersion(restores=at), if_version=number)
             raise
-
-    async def _decide(
-        self, call: ConsoleCall, key: ServiceKey, number: int, *, approve: bool
-    ) -> Response:
-        answer = await self._stored(call).decide(key, number, approve=approve)
-        call.queries.forget(of_versions(key))
-        call.queries.forget(of_proposals(key.namespace, key.group))
-        forget_survey(call, self._stored(call))
-        done = "did_config_publish" if approve else "did_config_refuse"
-        return action_response(call.renderer.say(done, name=key.service, n=answer.version.version))
 
     async def _compare(self, old: str | bytes, new: str | bytes) -> Diff:
         return await self._worker_queue.do(_ASKER, shown_difference, old, new)

@@ -1,43 +1,84 @@
-"""Pending proposals, for the configuration pages."""
+"""An item's proposals on its pages, and the decisions on them."""
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection
+from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.console.queries import ItemQueries, waiting_in
+from starlette.responses import Response
+
+from ssgovern.capabilities.configuration.console.queries import ItemQueries, forget_item, waiting_in
+from ssgovern.capabilities.configuration.console.searches import forget_survey
 from ssgovern.capabilities.configuration.content.difference import Diff
 from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.capabilities.configuration.proposals import Status
+from ssgovern.capabilities.configuration.validating.formats import changed_sentences, title_of
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.model.authors import person_of
 from ssgovern.sdk.configuration.values import ChangeWarning
-from ssgovern.server.api.http.console.calls import ConsoleCall
-from ssgovern.server.service.access import person_of
+from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
+from ssgovern.server.api.http.console.site import action_response
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 Compare = Callable[[bytes, bytes], Awaitable[Diff]]
 
 
 class ProposalPreview(NamedTuple):
-    """A proposal with its diff."""
+    """A proposal with its changes."""
 
-    version: pb.ConfigVersion
-    base: int
-    compared: Diff | None
-    fault: str
+    it: pb.ConfigProposal
+    is_own: bool
+    compared: Diff | None = None
+    removed: Sequence[str] = ()
+    added: Sequence[str] = ()
+    """For a rule document, the sentences of the rules that it adds or changes."""
+    fault: str = ""
     """The reason why the diff cannot be shown, if there is one."""
 
-    @property
-    def person(self) -> str:
-        """The user who made the proposal, directly or through one of their tokens."""
-        return person_of(self.version.author)
+
+def is_open(proposal: pb.ConfigProposal) -> bool:
+    """Whether a proposal can be approved."""
+    return proposal.status.state == Status.OPEN
 
 
-async def waiting_for(
-    call: ConsoleCall, queries: ItemQueries, compare: Compare
-) -> list[ProposalPreview]:
-    """Return one item's proposals with their diffs."""
-    return [await _shown(call, queries, each, compare) for each in await queries.waiting()]
+def is_own(call: ConsoleCall, proposal: pb.ConfigProposal) -> bool:
+    """Whether the user made a proposal, directly or through one of their tokens."""
+    return call.who is not None and person_of(call.who.name) == person_of(proposal.version.author)
+
+
+async def previews(
+    call: ConsoleCall, queries: ItemQueries, compare: Compare, chosen: int
+) -> tuple[list[ProposalPreview], list[pb.ConfigProposal]]:
+    """Return an item's proposals to show in full, and all its closed ones, newest first.
+
+    The former are the pending ones, the `chosen` one, and the user's last if that was refused.
+    """
+    found = (await queries.proposals())[::-1]
+    last = next((each for each in found if is_own(call, each)), None)
+
+    def is_shown(each: pb.ConfigProposal) -> bool:
+        state = each.status.state
+        is_wanted = each.version.proposal == chosen or (each is last and state == Status.REFUSED)
+        return state in (Status.OPEN, Status.OUTDATED) or (is_wanted and state != Status.APPROVED)
+
+    shown = [await _preview(call, queries, each, compare) for each in found if is_shown(each)]
+    return shown, [each for each in found if each.status.state > Status.OUTDATED]
+
+
+async def decide(
+    call: ConsoleCall, stored: ItemsFor, key: ServiceKey, number: int, *, approve: bool
+) -> Response:
+    """Approve, refuse or withdraw a proposal."""
+    comment = (await form_of(call)).get("comment", [""])[0].replace("\r\n", "\n").strip()
+    answer = await stored.decide(key, number, approve=approve, comment=comment)
+    forget_item(call, key)
+    forget_survey(call, stored)
+    done = "did_config_publish" if approve else "did_config_refuse"
+    if not approve and is_own(call, pb.ConfigProposal(version=answer.version)):
+        done = "did_config_withdraw"
+    name = title_of(key.service)
+    return action_response(call.renderer.say(done, name=name, n=answer.version.version))
 
 
 async def own_proposals(
@@ -50,33 +91,43 @@ async def own_proposals(
         each
         for namespace, group in sorted({key[:2] for key in keys})
         for each in await waiting_in(call, stored.unrestricted(), namespace, group)
-        if ServiceKey(namespace, group, each.item.service) in keys
-        and person_of(each.version.author) == person_of(call.who.name)
+        if ServiceKey(namespace, group, each.item.service) in keys and is_own(call, each)
     ]
 
 
 async def replacement_warnings(
-    call: ConsoleCall, stored: ItemsFor, keys: Collection[ServiceKey]
+    call: ConsoleCall, stored: ItemsFor, keys: Collection[ServiceKey], continued: int = 0
 ) -> list[ChangeWarning]:
-    """Warn of each proposal that the user would lose by changing these items.
+    """Warn of each proposal that the user would lose by changing these items, but `continued`.
 
     The nodes' review omits this, because a pipeline with `--strict` replaces its own on purpose.
     """
     return [
         ChangeWarning(
             "proposal-replaced",
-            call.renderer.say("proposal_replaced", n=each.version.proposal, name=each.item.service),
+            call.renderer.say(
+                "proposal_replaced", n=each.version.proposal, name=title_of(each.item.service)
+            ),
             each.item.service,
         )
         for each in await own_proposals(call, stored, keys)
+        if each.version.proposal != continued
     ]
 
 
-async def _shown(
-    call: ConsoleCall, queries: ItemQueries, waiting: pb.ConfigProposal, compare: Compare
+async def _preview(
+    call: ConsoleCall, queries: ItemQueries, proposal: pb.ConfigProposal, compare: Compare
 ) -> ProposalPreview:
-    compared = await queries.proposed_difference(waiting, compare)
-    if isinstance(compared, SsGovernError):
-        return ProposalPreview(waiting.version, waiting.base, None, call.renderer.fault(compared))
-    fault = call.renderer.say("secret_compared") if compared is None else ""
-    return ProposalPreview(waiting.version, waiting.base, compared, fault)
+    async def changes(
+        old: pb.ConfigVersion, new: pb.ConfigVersion
+    ) -> tuple[Diff, list[str], list[str]]:
+        name, language = queries.key.service, call.renderer.language
+        sentences = changed_sentences(name, old.compiled, new.compiled, language)
+        return await compare(old.content, new.content), *sentences
+
+    found, own = await queries.proposed_difference(proposal, changes), is_own(call, proposal)
+    if isinstance(found, SsGovernError):
+        return ProposalPreview(proposal, own, fault=call.renderer.fault(found))
+    if found is None:
+        return ProposalPreview(proposal, own, fault=call.renderer.say("secret_compared"))
+    return ProposalPreview(proposal, own, *found)

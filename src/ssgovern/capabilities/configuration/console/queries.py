@@ -12,7 +12,6 @@ from typing import TypeVar
 from ssgovern import limits
 from ssgovern.capabilities.configuration.http import followers, items
 from ssgovern.capabilities.configuration.http.bodies import ConfigFollowers
-from ssgovern.capabilities.configuration.http.proposals import proposals_of
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.review.warnings import may_warn
 from ssgovern.errors import SsGovernError
@@ -26,22 +25,29 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 T = TypeVar("T")
 
 
-def of_versions(key: ServiceKey) -> tuple[object, ...]:
-    """Return the cache key of an item's version list. Invalidate it after changing the item."""
+def _of_versions(key: ServiceKey) -> tuple[object, ...]:
+    """Return the cache key of an item's version list."""
     return "config-versions", key
 
 
-def of_proposals(namespace: str, group: str, reach: Reach | None = None) -> tuple[object, ...]:
-    """Return the cache key of a group's proposals. Invalidate it when they change."""
+def _of_proposals(namespace: str, group: str, reach: Reach | None = None) -> tuple[object, ...]:
+    """Return the cache key of a group's proposals."""
     return "config-proposals", namespace, group, reach
+
+
+def forget_item(call: ConsoleCall, key: ServiceKey) -> None:
+    """Invalidate what a change of an item, or a decision on it, makes stale."""
+    for cache_key in _of_versions(key), _of_proposals(*key[:2]), ("config-item-proposals", key):
+        call.queries.forget(cache_key)
 
 
 async def waiting_in(
     call: ConsoleCall, stored: ItemsFor, namespace: str, group: str
 ) -> list[pb.ConfigProposal]:
-    """Return a group's proposals, or an empty list on error (the page shows errors elsewhere)."""
-    cache_key = of_proposals(namespace, group, stored.reach(namespace))
-    found = await call.queries.fetch(cache_key, partial(proposals_of, stored, namespace, group))
+    """Return a group's pending proposals, or none on error (the page shows errors elsewhere)."""
+    cache_key = _of_proposals(namespace, group, stored.reach(namespace))
+    wanted = pb.ConfigProposalsRequest(namespace=namespace, group=group)
+    found = await call.queries.fetch(cache_key, partial(stored.proposals, wanted))
     return [] if isinstance(found, SsGovernError) else found
 
 
@@ -68,17 +74,21 @@ class ItemQueries:
     async def versions(self) -> items.History | SsGovernError:
         """Return the metadata of the newest versions."""
         ask = partial(items.versions_of, self._shared, self.key)
-        return await self._fetch(of_versions(self.key), ask)
+        return await self._fetch(_of_versions(self.key), ask)
 
     async def followers(self) -> ConfigFollowers | SsGovernError:
         """Return the programs that follow the item."""
         ask = partial(followers.followers_of, self._shared, self.key, limits.CONSOLE_PAGE)
         return await self._fetch(("config-followers", self.key), ask)
 
-    async def waiting(self) -> list[pb.ConfigProposal]:
-        """Return the item's proposals."""
-        found = await waiting_in(self._call, self._shared, self.key.namespace, self.key.group)
-        return [each for each in found if each.item.service == self.key.service]
+    async def proposals(self) -> list[pb.ConfigProposal]:
+        """Return the item's pending and closed proposals, or none on error."""
+        namespace, group, name = self.key
+        wanted = pb.ConfigProposalsRequest(namespace=namespace, group=group, name=name)
+        wanted.closed = wanted.ALL
+        ask = partial(self._shared.proposals, wanted)
+        found = await self._fetch(("config-item-proposals", self.key), ask)
+        return [] if isinstance(found, SsGovernError) else found
 
     async def version(
         self, number: int, shown: Callable[[pb.ConfigVersion], T]
@@ -105,18 +115,19 @@ class ItemQueries:
         return await self._fetch(("config-difference", self.key, old, new), ask, lasts=True)
 
     async def proposed_difference(
-        self, waiting: pb.ConfigProposal, shown: Callable[[bytes, bytes], Awaitable[T]]
+        self,
+        proposal: pb.ConfigProposal,
+        shown: Callable[[pb.ConfigVersion, pb.ConfigVersion], Awaitable[T]],
     ) -> T | SsGovernError | None:
-        """Like `difference`, for a proposal and its base; None if either is secret."""
-        number = waiting.version.proposal
+        """Like `difference`, for a proposal's base and itself; None if either is secret."""
+        number = proposal.version.proposal
 
         async def ask() -> T | None:
-            wanted = (await self._shared.proposal(self.key, number)).version
+            wanted = (await self._shared.proposal(self.key, number, closed=True)).version
             before = pb.ConfigVersion()
-            if waiting.base:
-                before = await self._shared.version(self.key, waiting.base)
-            if before.secret or wanted.secret:
-                return None
-            return await shown(before.content, wanted.content)
+            if proposal.base:
+                before = await self._shared.version(self.key, proposal.base)
+            return None if before.secret or wanted.secret else await shown(before, wanted)
 
-        return await self._fetch(("config-proposal", self.key, number), ask, lasts=True)
+        cache_key = "config-proposal", self.key, number, self._call.renderer.language
+        return await self._fetch(cache_key, ask, lasts=True)

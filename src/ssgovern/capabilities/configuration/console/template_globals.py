@@ -5,7 +5,11 @@ from __future__ import annotations
 from urllib.parse import urlencode
 
 from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXTS
+from ssgovern.capabilities.configuration.guards import APPROVE
+from ssgovern.capabilities.configuration.validating.formats import title_of
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration.documents import proposal_from_wire
+from ssgovern.server.api.http.console.authors import CURRENT_ACCESS
 from ssgovern.server.api.http.console.rendering import Renderer, part
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -21,6 +25,10 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
     return {
         "audience": lambda audience: audience_text(renderer, audience),
         "config_url": config_url,
+        "item_title": title_of,
+        "needs_approval": _needs_approval,
+        "is_editable": is_editable,
+        "proposal_of": proposal_from_wire,
         "has_editor": "ace.js" in renderer.assets,
         "editor_words": {each: renderer.say(each, time="{time}") for each in SCRIPT_TEXTS},
     }
@@ -29,6 +37,18 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
 def config_url(key: ServiceKey) -> str:
     """Return the URL of an item's page."""
     return f"/config/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"
+
+
+def _needs_approval(key: ServiceKey) -> bool:
+    access = CURRENT_ACCESS.get()
+    return access is not None and access.is_granted(APPROVE.right, key)
+
+
+def is_editable(proposal: pb.ConfigProposal) -> bool:
+    """Whether the editor can continue from all that a proposal holds."""
+    version = proposal.version
+    is_approved = proposal.status.state == proposal.status.APPROVED
+    return not (is_approved or version.secret or version.deleted or version.HasField("audience"))
 
 
 def items_url(service: ServiceKey) -> str:

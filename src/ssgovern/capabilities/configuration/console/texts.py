@@ -58,8 +58,8 @@ TEXTS = {
         "Pages and notices show it instead of the id.", "页面和通知中显示名称，而不是 ID。"
     ),
     "namespace_production_help": Text(
-        "Its pages and confirmations show a red mark. Rights and approvals stay as they are.",
-        "它的页面和确认提示会带有红色标记。权限和审批规则不变。",
+        "Its pages and confirmations show a red mark. This does not change any right.",
+        "它的页面和确认提示会带有红色标记，权限不受影响。",
     ),
     "namespace_exists": Text("The namespace {id} already exists", "命名空间 {id} 已存在"),
     "did_namespace": Text("Saved the namespace {name}", "已保存命名空间 {name}"),
@@ -331,7 +331,7 @@ TEXTS = {
     "history_with": Text("with", "与"),
     "no_line_end": Text("no newline at end", "行尾无换行"),
     "edit": Text("Edit", "编辑"),
-    "restore": Text("Restore", "回滚"),
+    "restore": Text("Roll back", "回滚"),
     "delete": Text("Delete", "删除"),
     "difference": Text("Difference", "差异"),
     "difference_old": Text("Before", "更改前"),
@@ -406,13 +406,14 @@ TEXTS = {
     ),
     "raw": Text("Raw", "原始内容"),
     "restore_ask": Text(
-        "Publish version {n} of {name} again? Subscribed programs apply it immediately.",
-        "重新发布 {name} 的版本 {n}？关注它的程序会立即使用。",
+        "Publish version {n} of {name} again? Subscribed programs apply it as soon as it is"
+        " published.",
+        "重新发布 {name} 的版本 {n}？发布后，订阅它的程序会立即使用。",
     ),
     "delete_ask": Text(
-        "Delete {name}? Running programs, such as Nacos clients, may lose the values immediately; "
-        "new ones find none. Versions stay and can be restored.",
-        "删除 {name}？运行中的程序（如 Nacos 客户端）可能立即失去这些值，"
+        "Delete {name}? Once it is deleted, running programs such as Nacos clients may lose its"
+        " values, and new ones find none. Its versions stay and can be restored.",
+        "删除 {name}？删除后，运行中的程序（如 Nacos 客户端）可能立即失去这些值，"
         "新启动的程序将找不到它。各版本仍保留，可以回滚。",
     ),
     "review": Text("Check and show the difference", "检查并显示差异"),
@@ -431,36 +432,6 @@ TEXTS = {
         "the text was changed after the difference was shown: review it again",
         "显示差异后文本又有更改：请重新查看差异",
     ),
-    "proposals": Text("Awaiting approval", "等待批准"),
-    "why_proposal": Text(
-        "A change of {name} in {namespace} awaits approval",
-        "{namespace} 中 {name} 的变更申请等待批准",
-    ),
-    "proposal_n": Text("Proposal {n}", "变更申请 {n}"),
-    "proposal_by": Text("by {who}", "申请人：{who}"),
-    "proposal_delete": Text("deletes the item", "删除该配置项"),
-    "proposal_new": Text("Not published yet.", "尚未发布。"),
-    "proposal_own": Text("Your proposal {n} awaits approval.", "你的变更申请 {n} 正在等待批准。"),
-    "proposal_continue": Text("Continue from its text", "在其内容上继续编辑"),
-    "proposal_replaced": Text(
-        "This replaces your proposal {n} for {name}. Any of its changes that you do not repeat "
-        "here are lost. To keep them, have it approved first.",
-        "此操作将替换你对 {name} 的变更申请 {n}，其中未包含在本次更改中的内容将丢失。"
-        "如需保留，请先等待它获得批准。",
-    ),
-    "approved_by": Text("approved by {who}", "批准者：{who}"),
-    "approve": Text("Approve", "批准"),
-    "withdraw": Text("Withdraw", "撤回"),
-    "refuse": Text("Refuse", "拒绝"),
-    "approve_ask": Text(
-        "Publish this version of {name}? Subscribed programs apply it immediately.",
-        "发布 {name} 的这个版本？关注它的程序会立即使用。",
-    ),
-    "refuse_ask": Text("Discard this proposal for {name}?", "放弃对 {name} 的这个变更申请？"),
-    "did_config_propose": Text(
-        "Proposed: somebody else has to approve {name}", "已提交变更申请：{name} 须由他人批准"
-    ),
-    "did_config_refuse": Text("The proposal for {name} is refused", "对 {name} 的变更申请已拒绝"),
     "secret_item": Text("secret", "密文"),
     "secret_hidden": Text(
         "The content is secret. Viewing it is recorded in the audit log.",

@@ -47,7 +47,8 @@ def changes_between(before: pb.ConfigVersion | None, after: pb.ConfigVersion) ->
 
 def purge_changes(purged: pb.PurgeConfigResponse) -> list[Changed]:
     """Return what a purge changed."""
-    return [("oldest version", str(purged.oldest - purged.versions), str(purged.oldest))]
+    changes = [("oldest version", str(purged.oldest - purged.versions), str(purged.oldest))]
+    return [*changes, ("proposals", str(purged.proposals), "")] if purged.proposals else changes
 
 
 def _yes_or_no(version: pb.ConfigVersion) -> str:

@@ -152,19 +152,26 @@ class ConfigFollowers(Body):
 
 
 class ConfigProposal(ConfigVersion):
-    """A version that awaits approval by a second person; its `version` is 0."""
+    """A version that needs approval by a second person; its `version` is 0."""
 
     base: int = Field(description="the version that it would replace; 0 if there is none")
+    state: Literal["open", "outdated", "approved", "refused", "withdrawn"] = Field(
+        description="an outdated proposal is pending, but cannot be approved"
+    )
+    state_by: str = Field(description="who decided, or published the version that outdated it")
+    state_at_ms: int = Field(description="when that was; 0 if it is open")
+    state_version: int = Field(description="the version that it became, or that outdated it")
+    reason: str = Field(description="the decision's comment, or why it is outdated or was replaced")
 
 
 class ConfigProposalContent(ConfigProposal):
     """A proposal with its content."""
 
-    content: str | None = Field(description="null: it is secret, or not UTF-8")
+    content: str | None = Field(description="null: it is secret, not UTF-8, or approved")
 
 
 class ConfigProposals(Body):
-    """A group's pending proposals, sorted by item."""
+    """A group's proposals, sorted by item."""
 
     proposals: list[ConfigProposal]
 

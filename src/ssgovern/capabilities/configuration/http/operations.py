@@ -66,9 +66,10 @@ OPERATIONS = (
     Operation(
         "listConfigProposals",
         f"{PREFIX}/namespaces/{{namespace}}/config-proposals/{{group}}",
-        "The pending proposals of a group",
+        "The proposals of a group",
         bodies.ConfigProposals,
         proposals.proposals,
+        parameters.ConfigProposalsQuery,
         errors=FORWARDED,
         action="config-read",
         anywhere=True,

@@ -134,7 +134,13 @@ class ConfigSecretAsk(Ask):
     )
 
 
-class ConfigProposalQuery(Query):
+class ConfigProposalsQuery(Query):
+    """Selects proposals by their state."""
+
+    closed: bool = Field(default=False, description="also approved, refused and withdrawn ones")
+
+
+class ConfigProposalQuery(ConfigProposalsQuery):
     """Selects one of an item's proposals."""
 
     number: int = Field(

@@ -9,6 +9,7 @@ from __future__ import annotations
 from ssgovern.capabilities.configuration.http import bodies, parameters
 from ssgovern.capabilities.configuration.http.items import item_of, text_of, version_body
 from ssgovern.capabilities.configuration.items_for import ItemsFor
+from ssgovern.sdk.configuration.documents import proposal_from_wire
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.request import ApiRequest
@@ -16,29 +17,23 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 
 async def proposals(context: ApiContext, request: ApiRequest) -> Answer:
-    """Return a group's pending proposals."""
-    stored = ItemsFor.request(context, request.scope)
-    found = await proposals_of(stored, request.path["namespace"], request.path["group"])
+    """Return a group's proposals."""
+    query, path = request.query, request.path
+    assert isinstance(query, parameters.ConfigProposalsQuery), "parsed as the operation declares"
+    wanted = pb.ConfigProposalsRequest(namespace=path["namespace"], group=path["group"])
+    wanted.closed = wanted.ALL if query.closed else wanted.NONE
+    found = await ItemsFor.request(context, request.scope).proposals(wanted)
     return Answer(bodies.ConfigProposals(proposals=list(map(_body, found))))
-
-
-async def proposals_of(stored: ItemsFor, namespace: str, group: str) -> list[pb.ConfigProposal]:
-    """Return a group's proposals, sorted by item.
-
-    Only one page is read from each primary, so a very long list is incomplete.
-    """
-    request = pb.ConfigProposalsRequest(namespace=namespace, group=group)
-    pages = await stored.pages("proposals", request, pb.ConfigProposalsResponse)
-    found = [each for page in pages for each in page.proposals]
-    return sorted(found, key=lambda each: (each.item.service, each.version.proposal))
 
 
 async def proposal(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a proposal with its content, if that is not secret."""
     query = request.query
     assert isinstance(query, parameters.ConfigProposalQuery), "parsed as the operation declares"
-    found = await ItemsFor.request(context, request.scope).proposal(item_of(request), query.number)
-    content = None if found.version.secret else text_of(found.version)
+    stored = ItemsFor.request(context, request.scope)
+    found = await stored.proposal(item_of(request), query.number, closed=query.closed)
+    has_content = not found.version.secret and found.status.state != found.status.APPROVED
+    content = text_of(found.version) if has_content else None
     fields = _body(found).model_dump()
     return Answer(bodies.ConfigProposalContent(**fields, content=content))
 
@@ -63,4 +58,13 @@ async def decision(context: ApiContext, request: ApiRequest) -> Answer:
 
 def _body(found: pb.ConfigProposal) -> bodies.ConfigProposal:
     fields = version_body(found.item.service, found.version).model_dump()
-    return bodies.ConfigProposal(**fields, base=found.base)
+    it = proposal_from_wire(found)
+    return bodies.ConfigProposal(
+        **fields,
+        base=it.base,
+        state=it.state,
+        state_by=it.state_by,
+        state_at_ms=it.state_at_ms,
+        state_version=it.state_version,
+        reason=it.reason,
+    )

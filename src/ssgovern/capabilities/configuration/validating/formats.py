@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
+from ssgovern.bilingual import Language
 from ssgovern.capability import capabilities
 from ssgovern.model import Demand, ServiceKey
 from ssgovern.model.topics import SCHEMA
@@ -48,6 +49,10 @@ class ItemFormat(NamedTuple):
     """
     labels: Callable[[ServiceKey], Mapping[str, str]] | None = None
     """Returns the labels that the node adds to a new version. A restored one keeps its own."""
+    sentences: Callable[[bytes, Language], Sequence[str]] | None = None
+    """Describes a compiled form for a reviewer."""
+    title: Callable[[str], str] | None = None
+    """Returns the name by which people know an item."""
 
 
 class Compilation(NamedTuple):
@@ -79,3 +84,20 @@ def claim_on(name: str) -> FormatClaim | None:
                 prefix = "".join(name.partition(each.item_mark)[:2])
                 return FormatClaim(each.item_format, prefix)
     return None
+
+
+def title_of(name: str) -> str:
+    """Return the name by which people know an item, such as `orders.limit` for a rule document."""
+    claim = claim_on(name)
+    title = None if claim is None else claim.format().title
+    return name if title is None else title(name)
+
+
+def changed_sentences(
+    name: str, before: bytes, after: bytes, language: Language
+) -> tuple[list[str], list[str]]:
+    """Return the sentences that only an item's old compiled form has, and only its new one."""
+    claim = claim_on(name)
+    describe = None if claim is None else claim.format().sentences
+    old, new = (describe(each, language) if describe and each else () for each in (before, after))
+    return [each for each in old if each not in new], [each for each in new if each not in old]

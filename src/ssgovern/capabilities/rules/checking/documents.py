@@ -11,12 +11,14 @@ from itertools import chain
 from math import inf
 from typing import Any, NamedTuple
 
+from ssgovern.bilingual import Language, Text
 from ssgovern.capabilities.configuration.validating.formats import ItemFormat, Surroundings
 from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.entries import check_entry
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT, hidden_rules, is_impossible
 from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
+from ssgovern.capabilities.rules.sentences import sentence
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.input_problems import InputProblem
 from ssgovern.model import Demand, ServiceKey
@@ -256,4 +258,20 @@ def _check_restore(restored: bytes, replaced: Sequence[bytes]) -> None:
         )
 
 
-FORMAT = ItemFormat(_compile, _is_long, _demands, _check_restore)
+def _sentences(compiled: bytes, language: Language) -> list[str]:
+    off = Text("(turned off) ", "（已关闭）").of(language)
+    return [
+        (f"{rule.name}: " if rule.name else "")
+        + ("" if rule.on else off)
+        + sentence(rule, language)
+        for document in _documents([compiled])
+        for rule in document.rules
+    ]
+
+
+def _title(item: str) -> str:
+    name = DocumentName.from_item(item)
+    return item if name is None else name.title
+
+
+FORMAT = ItemFormat(_compile, _is_long, _demands, _check_restore, None, _sentences, _title)

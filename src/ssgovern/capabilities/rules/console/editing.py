@@ -26,8 +26,8 @@ from ssgovern.capabilities.rules.console import canaries, defaults, form_view, f
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
 from ssgovern.capabilities.rules.console.rows import written_rules
-from ssgovern.capabilities.rules.console.sentences import sentence as sentence_of
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus
+from ssgovern.capabilities.rules.sentences import sentence as sentence_of
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, audited_change
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -206,6 +206,7 @@ async def review(site: Site, call: ConsoleCall) -> Response:
         call.renderer.piece(
             "rules_review",
             queries.key,
+            queries.item_of(found.name),
             found,
             is_overtaken,
             "dialog" in call.query,

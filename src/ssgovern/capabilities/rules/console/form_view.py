@@ -9,7 +9,7 @@ from ssgovern.capabilities.rules.console import forms
 from ssgovern.capabilities.rules.console.field_texts import TEXTS
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS, RuleField
 from ssgovern.capabilities.rules.console.queries import RuleQueries
-from ssgovern.capabilities.rules.console.sentences import METRIC_WORDS
+from ssgovern.capabilities.rules.sentences import METRIC_WORDS
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.input_problems import InputProblem
 from ssgovern.sdk.rules.language.alarm_conditions import NO_BOUND

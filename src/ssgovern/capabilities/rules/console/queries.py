@@ -12,8 +12,7 @@ from itertools import islice
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.console.queries import (
-    of_proposals,
-    of_versions,
+    forget_item,
     waiting_in,
 )
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
@@ -217,7 +216,6 @@ class RuleQueries:
         for cache_key in (
             ("rules", self.key),
             ("rules-all", *self.key[:2]),
-            of_versions(item),
-            of_proposals(item.namespace, item.group),
         ):
             self._call.queries.forget(cache_key)
+        forget_item(self._call, item)

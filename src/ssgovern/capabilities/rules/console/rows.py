@@ -6,8 +6,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.bilingual import Language
+from ssgovern.capabilities.rules import sentences
 from ssgovern.capabilities.rules.checking.yaml_edits import rewritten
-from ssgovern.capabilities.rules.console import canaries, forms, sentences
+from ssgovern.capabilities.rules.console import canaries, forms
 from ssgovern.capabilities.rules.console.fields import STICKY
 from ssgovern.capabilities.rules.enforcement.followers import (
     RuleFollower,

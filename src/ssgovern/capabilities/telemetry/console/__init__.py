@@ -70,6 +70,7 @@ CONSOLE = ConsoleExtension(
         ("post", "/api/v1/alarms/receivers/{name}/test", "alarms_test_receiver"),
     ),
     menu_entries=(
+        MenuEntry("telemetry_records", f"{HOME}/logs", right="telemetry-read"),
         MenuEntry("telemetry_alarms", f"{HOME}/alarms", ALARM_COUNT),
         MenuEntry("telemetry_changes", CHANGES),
     ),

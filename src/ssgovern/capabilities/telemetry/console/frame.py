@@ -188,7 +188,7 @@ class TelemetryPage(NamedTuple):
             f"telemetry_{self.template}",
             lambda call: self._view(site, call),
             values,
-            menu="telemetry" if self.tab in dict(TABS) else f"telemetry_{self.tab}",
+            menu=_menu_of(self.tab),
             wait_ms=limits.TELEMETRY_PAGE_WAIT_MS,
             tab=self.service_tab,
             service=service_in,
@@ -229,6 +229,12 @@ class TelemetryPage(NamedTuple):
         sections = {**visit.sections, "notice": notice, "window": visit.time_bar()}
         names = ("notice", "window", *self.sections)
         return View({f"tm-{name}": wrapped(f"tm-{name}", sections.get(name, "")) for name in names})
+
+
+def _menu_of(tab: str) -> str:
+    if tab in ("logs", "traces"):
+        return "telemetry_records"
+    return "telemetry" if tab in dict(TABS) else f"telemetry_{tab}"
 
 
 def frame_values(

@@ -28,7 +28,6 @@ def add(site: Site) -> None:
     site.inner_pages += [
         (f"telemetry_{name}", HOME + path, _RECORDS if name in ("traces", "logs") else "read")
         for name, path in TABS
-        if name != "rules"  # It has the name of an entry of the menu.
     ]
 
 

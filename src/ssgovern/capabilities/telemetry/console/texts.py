@@ -124,7 +124,7 @@ _TEXTS = {
     # --- a service
     "slow_traces": Text("Slow traces", "慢链路"),
     "failed_traces": Text("Failed traces", "失败链路"),
-    "rules": Text("Rules", "规则"),
+    "rules": Text("Effect of rules", "规则效果"),
     "not_called": Text(
         "No calls to this service were counted in this range", "这段时间内没有统计到对该服务的调用"
     ),
@@ -313,7 +313,9 @@ _TEXTS = {
 }
 
 TEXTS = {
-    "telemetry": Text("Telemetry", "可观测"),
+    "telemetry_records": Text("Logs and traces", "日志与链路"),
+    "keywords_telemetry": Text("telemetry topology metrics monitoring", "可观测 拓扑 指标 监控"),
+    "telemetry": Text("Calls and load", "调用与负载"),
     "role_is_telemetry_reader": Text("reads services, traces and logs", "读取服务、链路和日志"),
     "role_is_telemetry_writer": Text("sends telemetry", "发送遥测数据"),
     "role_is_telemetry_collector": Text("runs a collector", "运行采集器"),

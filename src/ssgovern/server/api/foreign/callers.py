@@ -24,6 +24,7 @@ from ssgovern.errors import (
     TooManyAttemptsError,
     UnauthenticatedError,
 )
+from ssgovern.model.authors import person_of
 from ssgovern.runtime import Runtime
 from ssgovern.server.api.foreign.tickets import SEALED_PREFIX, TICKET_PREFIX, TicketHolder, Tickets
 from ssgovern.server.api.http.port.attempts import Attempts
@@ -33,7 +34,6 @@ from ssgovern.server.service.access import (
     Access,
     Principal,
     is_weak_password,
-    person_of,
 )
 from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.guards import Actor, Permit

@@ -101,7 +101,7 @@ def sheet_of(state: AccessState, kind: str, name: str, action: str) -> FormValue
 
 
 class AccessFor(AccessAdministration):
-    """Changes users, tokens and roles for a caller of the console, through their guards."""
+    """Administers users, tokens and roles for a caller of the console, through their guards."""
 
     def __init__(self, registry: Registry, actor: Actor) -> None:
         super().__init__(registry)
@@ -110,6 +110,9 @@ class AccessFor(AccessAdministration):
     async def _ask(
         self, request: native_pb2.AccessRequest, *, repeatable: bool = False
     ) -> native_pb2.AccessResponse:
+        if request.HasField("question"):
+            self._actor.check(ADMIN, None)
+            return await super()._ask(request, repeatable=repeatable)
         with guards.admit_to_access(self._actor, request) as permit:
             response = await super()._ask(request, repeatable=repeatable)
             permit.subject = permit.subject or response.sentence

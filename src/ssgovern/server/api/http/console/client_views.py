@@ -6,7 +6,7 @@ Only renders; the caller fetches the data.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -169,6 +169,7 @@ def access(
     now_ms: int,
     wanted: str,
     me: str,
+    warnings: Mapping[str, str],
 ) -> View:
     """Build the page of users, tokens and roles, filtered by the text `wanted`."""
     view = View()
@@ -179,7 +180,9 @@ def access(
     wanted = wanted.strip().casefold()
     most = limits.CONSOLE_ROWS_MAX
     users = [each for each in state.users if wanted in each.name.casefold()]
-    view.pieces["users"] = renderer.piece("users", users[:most], max(0, len(users) - most), me)
+    view.pieces["users"] = renderer.piece(
+        "users", users[:most], max(0, len(users) - most), me, warnings
+    )
     tokens = [
         each
         for each in state.tokens

@@ -267,7 +267,8 @@ class Console:
         page = self._site.pages.find(call.path)
         if page is not None:
             _check_method(call, page.by_method)
-            if call.path == _HOME and not is_granted(call, "read") and (menu := menu_of(call.who)):
+            is_closed = call.path == _HOME and not is_granted(call, "read")
+            if is_closed and (menu := menu_of(call.who).entries):
                 return Response(status_code=303, headers={"location": menu[0].url})
             return await self._page(page.by_method["GET"], named(call, page.names))
         found = self._site.handlers.find(call.path)
@@ -377,7 +378,7 @@ class Console:
             "page": page,
             "here": menu or page,
             "page_namespace": call.names.get("namespace") or call.query.get("ns", ""),
-            "nav": menu_of(call.who),
+            "nav": menu_of(call.who, menu or page),
             "who": call.renderer.say("open_access")
             if call.who is None
             else shown_author(call.who.name),
@@ -489,7 +490,10 @@ class Console:
         self._check_everywhere(call, "admin")
         found, uses = await call.queries.access(), await call.queries.token_uses()
         wanted, me = table_query_of(call).q, user_of(call)
-        return client_views.access(call.renderer, found, uses, self._wall_ms(), wanted, me)
+        warnings = await self._site.user_warnings(call)
+        return client_views.access(
+            call.renderer, found, uses, self._wall_ms(), wanted, me, warnings
+        )
 
     async def _service(self, call: ConsoleCall) -> View:
         key = key_of(call)

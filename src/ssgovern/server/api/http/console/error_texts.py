@@ -31,6 +31,7 @@ IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
         "没有配置项 {name}，或没有这个版本",
     ),
     ErrorCode.REVISION_CONFLICT: (
+        "变更申请 {outdated} 已过时，无法批准：请拒绝它，或基于其内容重新提交",
         "期间已有更改，现为版本 {version}：请查看后重试",
         "此更改会丢弃你尚未审批的变更申请 {proposal}：请先等它获批或将其撤回，或者在文档中一并修改",
     ),

@@ -22,6 +22,12 @@ if TYPE_CHECKING:
 
 MENU_GROUPS = ("applications", "traffic", "monitoring", "platform", "security", "more")
 """The groups of the menu, in order. A group's label is the text `menu_NAME`."""
+MENU_SECTIONS = {
+    "what_happened": ("monitoring", ("telemetry_changes", "events", "audit")),
+    "who_is_connected": ("platform", ("uses", "sessions", "clients")),
+    "administration": ("platform", ("namespaces", "access", "cluster", "sites")),
+}
+"""The entries that stand for several pages: each with its group, and its tabs in order."""
 
 
 class ServiceTab(NamedTuple):
@@ -44,6 +50,8 @@ class MenuEntry(NamedTuple):
     """Answers `{"count": N, "url": URL}`. While N is not 0, the entry shows it and leads to URL."""
     group: str = ""
     """One of `MENU_GROUPS`. By default, it is the extension's `menu_group`."""
+    right: str = "read"
+    """The entry is shown to users who have this right somewhere."""
 
 
 class ConsoleExtension(NamedTuple):
@@ -85,7 +93,7 @@ class ConsoleExtension(NamedTuple):
     service_tabs: tuple[ServiceTab, ...] = ()
     """The capability's tabs on a service's page. The page behind a tab sets `Page.tab`."""
     menu_entries: tuple[MenuEntry, ...] = ()
-    """Further entries, for users who have the right `read` somewhere."""
+    """Further entries."""
     only_tabs: Callable[[ServiceKey], tuple[str, ...]] = lambda _: ()
     """Returns the tabs that suit a callee that is no service, such as a database; else nothing."""
     menu_rights: tuple[tuple[str, str, str], ...] = ()

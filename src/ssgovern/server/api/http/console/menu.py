@@ -1,39 +1,61 @@
-"""The entries of the menu that a user may open."""
+"""The pages that a user may open, and the menu that leads to them."""
 
 from __future__ import annotations
 
+from typing import NamedTuple
+
 from ssgovern.model import Reach, ServiceKey
-from ssgovern.server.api.http.console.extensions import MENU_GROUPS, MenuEntry, extensions
+from ssgovern.server.api.http.console.extensions import (
+    MENU_GROUPS,
+    MENU_SECTIONS,
+    MenuEntry,
+    extensions,
+)
 from ssgovern.server.service.access import Principal
 
-_OWN = (
-    ("services", "applications", ""),
-    ("cluster", "platform", "read"),
-    ("sessions", "platform", "read"),
-    ("access", "security", "admin"),
-    ("audit", "security", "admin"),
-)
-"""Each page with its group, and the right that it needs for all services, if any."""
+_FOR_ALL_SERVICES = {"cluster": "read", "sessions": "read", "access": "admin", "audit": "admin"}
+"""The pages that need a right for all services."""
 
 
-def menu_of(who: Principal | None) -> list[MenuEntry]:
-    """Return a user's menu, sorted by group. Each page checks the user's rights again."""
-    may_read = _has(who, "read", "", "")
-    menu = [
-        MenuEntry(name, f"/{name}", group=group)
-        for name, group, action in _OWN
-        if who is None or (action in who.everywhere if action else may_read)
-    ]
+class Menu(NamedTuple):
+    """The menu on one page."""
+
+    entries: list[MenuEntry]
+    current: str
+    tabs: list[MenuEntry]
+    """The pages of the current section; empty outside of sections."""
+
+
+def pages_of(who: Principal | None) -> list[MenuEntry]:
+    """Return the pages that a user may open. Each page checks the user's rights again."""
+    pages = []
+    if _has(who, "read", "", ""):
+        pages += [MenuEntry("overview", "/"), MenuEntry("events", "/events")]
+        pages.append(MenuEntry("services", "/services", group="applications"))
+    for name, action in _FOR_ALL_SERVICES.items():
+        if who is None or action in who.everywhere:
+            pages.append(MenuEntry(name, f"/{name}"))
     for each in extensions():
-        entries = list(each.menu_entries) if may_read else []
+        entries = [entry for entry in each.menu_entries if _has(who, entry.right, "", "")]
         if each.menu and (not each.menu_rights or any(_has(who, *e) for e in each.menu_rights)):
-            entries.append(MenuEntry(each.menu, f"/{each.menu}"))
+            entries.insert(0, MenuEntry(each.menu, f"/{each.menu}"))
         for entry in entries:
             group = entry.group or each.menu_group
-            menu.append(entry._replace(group=group if group in MENU_GROUPS else "more"))
-    if may_read:
-        menu += [MenuEntry("overview", "/"), MenuEntry("events", "/events", group="monitoring")]
-    return sorted(menu, key=lambda each: ("", *MENU_GROUPS).index(each.group))
+            pages.append(entry._replace(group=group if group in MENU_GROUPS else "more"))
+    return pages
+
+
+def menu_of(who: Principal | None, page: str = "") -> Menu:
+    """Return a user's menu, sorted by group, as a page shows it."""
+    pages = {each.name: each for each in pages_of(who)}
+    current, current_tabs = page, []
+    for section, (group, names) in MENU_SECTIONS.items():
+        if tabs := [pages.pop(name) for name in names if name in pages]:
+            pages[section] = MenuEntry(section, tabs[0].url, group=group)
+        if page in names:
+            current, current_tabs = section, tabs
+    entries = sorted(pages.values(), key=lambda each: ("", *MENU_GROUPS).index(each.group))
+    return Menu(entries, current, current_tabs)
 
 
 def _has(who: Principal | None, action: str, group: str, service: str) -> bool:

@@ -17,7 +17,7 @@ from ssgovern import limits
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
-from ssgovern.server.api.http.console.menu import menu_of
+from ssgovern.server.api.http.console.menu import pages_of
 from ssgovern.server.api.http.console.rendering import service_url
 from ssgovern.server.api.http.console.site import SearchHit, SearchSource, Site, html, place_of
 from ssgovern.server.api.http.console.texts import TEXTS
@@ -89,7 +89,7 @@ async def _services(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]
 
 async def _pages(site: Site, call: ConsoleCall, text: str) -> list[SearchHit]:
     """Find pages by their names in any language, and by the words in the text `keywords_NAME`."""
-    pages = [(each.name, each.url) for each in menu_of(call.who)]
+    pages = [(each.name, each.url) for each in pages_of(call.who)]
     pages += [(name, url) for name, url, action in site.inner_pages if is_granted(call, action)]
     wanted = text.casefold()
     return [

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 from markupsafe import Markup
@@ -33,6 +33,10 @@ _REASONS_MAX = 3
 
 async def _unsteered(_call: ConsoleCall, _key: ServiceKey) -> Steered:
     return UNSTEERED
+
+
+async def _no_warnings(_call: ConsoleCall) -> Mapping[str, str]:
+    return {}
 
 
 def _nothing(_call: ConsoleCall) -> dict[str, object]:
@@ -158,6 +162,8 @@ class Site:
         """The functions that find services that need attention. They must not raise."""
         self.steered: Callable[[ConsoleCall, ServiceKey], Awaitable[Steered]] = _unsteered
         """Finds the instances on which a rollout would undo a change. It must not raise."""
+        self.user_warnings: Callable[[ConsoleCall], Awaitable[Mapping[str, str]]] = _no_warnings
+        """Finds what each user would leave behind if removed, as a sentence. It must not raise."""
         self.item_rollout: ItemRollout | None = None
         self.worker_queue = WorkerQueue(backend.runtime)
         """Keeps long computations, such as diffs, off the event loop."""

@@ -39,6 +39,11 @@ _ENFORCERS = {
     "caller": Text("caller", "调用方进程"),
     "gateway": Text("gateway", "网关"),
 }
+_ALL_ENFORCERS = {
+    "callee": Text("processes", "进程"),
+    "caller": Text("callers", "调用方进程"),
+    "gateway": Text("gateways", "网关"),
+}
 _SUBJECTS = {
     "route": Text("route", "接口"),
     "version": Text("version", "版本"),
@@ -293,7 +298,8 @@ class _Writer:
             text = say(Text(f"{text} for each {keys},", f"按{keys}分别计数，{text}"))
         who = say(_ENFORCERS[rule.at])
         if rule.shared:
-            yield Text(f"{text} over all {who}s together", f"{text}（所有{who}合计）")
+            who = say(_ALL_ENFORCERS[rule.at])
+            yield Text(f"{text} over all {who} together", f"{text}（所有{who}合计）")
         else:
             yield Text(f"{text} in each {who}", f"{text}（每个{who}单独计算）")
         if rule.burst:

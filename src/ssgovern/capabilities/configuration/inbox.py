@@ -1,0 +1,44 @@
+"""Sorts proposals into one person's inbox, for the command and the console. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from ssgovern.sdk.configuration.values import ConfigProposal
+
+_NEWS_MS = 3 * 86_400_000
+"""How long a refusal counts as new, unless its author proposes again."""
+
+
+class Inbox(NamedTuple):
+    """The proposals that a person may read. Each is in one list."""
+
+    to_review: list[ConfigProposal]
+    """The open proposals that the person can approve, oldest first."""
+    own: list[ConfigProposal]
+    """The person's own, newest first."""
+    others: list[ConfigProposal]
+    """The remaining pending ones."""
+
+    def due(self, now_ms: float) -> int:
+        """Return how many proposals need the person's attention."""
+        newest = {(each.namespace, each.group, each.name): each for each in reversed(self.own)}
+        return len(self.to_review) + sum(
+            each.state == "outdated"
+            or (each.state == "refused" and now_ms - each.state_at_ms < _NEWS_MS)
+            for each in newest.values()
+        )
+
+
+def inbox_of(proposals: Iterable[ConfigProposal]) -> Inbox:
+    """Sort the result of `Configuration.all_proposals`."""
+    inbox = Inbox([], [], [])
+    for each in sorted(proposals, key=lambda it: (it.version.published_at_ms, it.number)):
+        if each.is_own:
+            inbox.own.insert(0, each)
+        elif each.may_approve and each.state == "open":
+            inbox.to_review.append(each)
+        else:
+            inbox.others.append(each)
+    return inbox
