@@ -529,7 +529,7 @@ ACCESS_TOKEN_LIFE_MS_MAX = 100 * 366 * 24 * 3_600_000
 can display.
 """
 AUDIT_ENTRIES_KEPT = 2_000
-"""How many audit entries a node keeps in memory for queries.
+"""How many audit entries a node keeps in memory. Queries read older ones from its files.
 
 Failures of unauthenticated callers are kept in a separate list of the same size.
 """
@@ -554,6 +554,8 @@ AUDIT_FILES_KEPT = 8
 """Files kept of each audit log, including the current one. Rotation deletes the oldest."""
 AUDIT_READ_BYTES = 1 << 20
 """How much of the newest audit file is loaded at startup."""
+AUDIT_SEARCH_MS = 1_500
+"""How long a node searches its audit files for one page. It then says how far it has looked."""
 TOKEN_SESSION_IDS_MAX = 10_000
 """Session ids that a report of token usage lists in total. The rest are only counted."""
 TOKEN_SESSION_IDS_EACH_MAX = 100

@@ -152,7 +152,7 @@ def test_groups_give_roles_and_the_audit_names_the_person(company: Company, new_
     expect(page.get_by_text("Change password")).to_have_count(0)
     assert re.search(r"o_neil@example.com\s+admin", company.admin("access", "users", "list"))
     assert "nobody would be left" in company.admin("access", "users", "remove", "root", code=2)
-    assert re.search(r"set_user o_neil@example.com.*roles.*admin", company.admin("audit"), re.S)
+    assert re.search(r"set user o_neil@example.com.*roles.*admin", company.admin("audit"), re.S)
     assert "roles that do not exist: removed" in company.node.said()
     assert "HTTP Request" not in company.node.said()
     assert SECRET not in company.node.said() + company.admin("audit")
@@ -204,7 +204,7 @@ def test_the_command_line_logs_in_until_the_groups_are_gone(
     assert run_forked("services", *server, env=env).returncode == 0
     assert run_forked("audit", *server, env=env).returncode != 0
     assert re.search(r"token \w+ of cleo", company.admin("audit", "--who", "cleo"))
-    assert "create_token cleo" in company.admin("audit")
+    assert "create token cleo" in company.admin("audit")
     other = run_forked("services", "-s", company.cluster.nodes[1].address, env=env)
     assert other.returncode != 0
 

@@ -317,7 +317,7 @@ def test_an_admin_makes_a_user_who_logs_in(guarded: Guarded, page: Page) -> None
         is_at(eve, "/login")
 
     page.goto("/audit")
-    expect(page.locator("#audit")).to_contain_text("reader → reader, admin")
+    expect(page.locator("#audit")).to_contain_text("from reader to reader, admin")
     assert password not in page.content()
     assert "chosen by" not in page.content()
 

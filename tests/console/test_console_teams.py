@@ -94,6 +94,7 @@ def test_a_colleague_works_in_one_namespace(
         context.set_default_timeout(SLOW_MS)
         page = context.new_page()
         enter(page, "admin", ADMIN)
+        page.get_by_role("link", name=say("administration"), exact=True).click()
         page.get_by_role("link", name=say("access"), exact=True).click()
         page.get_by_role("button", name=say("add_users")).click()
         page.fill("#sheet [name=name]", user)

@@ -327,7 +327,7 @@ class FarNodes:
         return self.news_of[-1]
 
     async def audit(
-        self, who: str, after: str, limit: int, before_ms: int = 0, *, bookkeeping: bool = False
+        self, who: str, after: str, limit: int, before_ms: int = 0, **_filters: object
     ) -> AuditPage:
         self.audit_asked = who, after, limit
         return self.audited

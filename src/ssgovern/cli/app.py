@@ -54,7 +54,7 @@ _OPERATOR_COMMANDS = {
         "Check a cluster; say what is wrong and what to do.",
     ),
     "access": ("ssgovern.cli.admin.access:access", "Manage users, tokens and roles."),
-    "login": ("ssgovern.cli.admin.login:login", "Sign on through the browser; save a token."),
+    "login": ("ssgovern.cli.admin.login:login", "Log in, and save a token for later commands."),
     "logout": ("ssgovern.cli.admin.login:logout", "Delete the token that `login` has saved."),
     "cluster": ("ssgovern.cli.cluster.command:cluster", "Set up, inspect and change a cluster."),
     "backup": ("ssgovern.cli.files.backup:backup", "Back up a node or cluster to one file."),
@@ -111,7 +111,7 @@ _NEXT = {
     ErrorCode.NOT_CONTROLLER: "the cluster has no controller; check `ss-govern cluster status`",
     ErrorCode.OUTCOME_UNKNOWN: "check whether the change was applied before retrying",
     ErrorCode.UNAUTHENTICATED: (
-        "an admin can create a token with `ss-govern access tokens create`; with single sign-on, "
+        "an admin can create a token with `ss-govern access tokens create`; if you have a user, "
         "run `ss-govern login` with the same --server"
     ),
     ErrorCode.CORRUPTION: "run `ss-govern fsck` for a diagnosis and next steps; nothing was "
@@ -128,6 +128,13 @@ _EXIT_OF = {
 
 class _ReaderGoneError(Exception):
     """The reader of standard output closed the pipe, as `head` does."""
+
+
+def _keep_summaries_whole(command: click.Command) -> None:
+    """Make a group's help wrap the first sentence of each command, which click would cut off."""
+    for each in command.commands.values() if isinstance(command, click.Group) else ():
+        each.short_help = each.get_short_help_str(limit=sys.maxsize)
+        _keep_summaries_whole(each)
 
 
 class LazyGroup(click.Group):
@@ -149,6 +156,7 @@ class LazyGroup(click.Group):
                 " pip install '.[server]' in a checkout"
             ) from error
         assert isinstance(command, click.Command), f"{cmd_name} is not a command"
+        _keep_summaries_whole(command)
         if ctx.resilient_parsing:
             from ssgovern.cli.completion import complete_names
 

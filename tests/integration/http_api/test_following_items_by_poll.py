@@ -90,10 +90,10 @@ def test_a_secret_is_sent_once_its_right_is_granted(site: Site) -> None:
     token_id = program.token.split("_")[1]
     [read] = [
         each
-        for each in site.run("audit").splitlines()
-        if "/following/" in each and token_id in each
+        for each in json.loads(site.run("audit --json"))["entries"]
+        if "/following/" in each["target"] and token_id in each["who"]
     ]
-    assert "db.yaml" in read
+    assert "db.yaml" in read["subject"]
 
 
 def test_a_release_arrives_whole_and_tags_outlive_the_node(site: Site) -> None:

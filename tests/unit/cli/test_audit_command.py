@@ -54,10 +54,15 @@ def test_a_user_s_changes_of_access_are_found_with_their_values(tmp_path: Path) 
             return call(address, "--who", who, "--token", token).output
 
         shown = await asyncio.to_thread(by, "joann")
-        for text in ("a new one", "reader -> operator", "disabled false -> true", "prod * read"):
+        for text in (
+            "a new one",
+            "roles changed from reader to operator",
+            "disabled changed from false to true",
+            "prod * read",
+        ):
             assert text in shown
         assert "secret" not in shown
-        assert "set_user" not in await asyncio.to_thread(by, "ann")
+        assert "set user" not in await asyncio.to_thread(by, "ann")
 
     for_real(body, tmp_path, access=AccessConfig(admin_token_hash=f"{first.id}:{first.hash.hex()}"))
 
@@ -110,8 +115,8 @@ def test_entries_are_shown_as_lines_and_json(tmp_path: Path) -> None:
         def commands() -> None:
             lines = call(address, "--limit", "3").output.splitlines()
             assert len(lines) == 3
-            assert "bob from 10.0.0.1 (http): put /n509" in lines[0]
-            assert "ok  ann from 10.0.0.2 (native): update x, weight 1 -> 2" in lines[1]
+            assert "bob: put /n509  (http, from 10.0.0.1, " in lines[0]
+            assert "ok  ann: update x; weight changed from 1 to 2  (native" in lines[1]
             assert "permission_denied" in lines[2]
             found = json.loads(call(address, "--limit", "2000", "--json").output)
             assert not found["more"]
@@ -122,6 +127,49 @@ def test_entries_are_shown_as_lines_and_json(tmp_path: Path) -> None:
             assert of_ann[1]["changes"] == [{"name": "weight", "before": "1", "after": "2"}]
             assert json.loads(call(address, "--limit", "1", "--json").output)["more"]
             assert call(address, "--who", "nobody").exit_code == 0
+
+        await asyncio.to_thread(commands)
+
+    for_real(body, tmp_path)
+
+
+def test_the_log_is_searched_by_what_an_entry_is_about(tmp_path: Path) -> None:
+    """The options narrow the entries, which read as sentences and show no password."""
+
+    async def body(stage: Stage) -> None:
+        address = f"127.0.0.1:{stage.ready.port}"
+        async with ssgovern.connect(address, namespace="prod", cache_dir=None) as registry:
+            await registry.register("orders", port=1, instance_id="a")
+            metadata = {"db": "mysql://app:hush@db", "mail.pass": "hush"}
+            await registry.update("orders", "a", metadata=metadata, any_owner=True)
+        for subject in ("prod/g/@orders/a.yaml", "prod/g/orders.yaml", "test/g/orders.yaml"):
+            changes = [("version", "8", "0")]
+            stage.node.audit.note(
+                ANN,
+                "::1",
+                "http",
+                "put",
+                changes=changes,
+                operation="config.propose",
+                subject=subject,
+            )
+        path = "/api/v1/namespaces/prod/config/g/orders.yaml"
+        stage.node.audit.note(BOB, "::1", "http", "put", path, error=PermissionDeniedError("no"))
+
+        def numbers(*options: str) -> list[int]:
+            entries = json.loads(call(address, *options, "--json").output)["entries"]
+            return sorted(each["number"] for each in entries)
+
+        def commands() -> None:
+            assert numbers("-n", "prod") == [1, 2, 3, 5]
+            assert numbers("--service", "orders") == [1, 2]
+            assert numbers("--item", "orders.yaml") == [3, 4, 5]
+            assert numbers("--item", "orders.yaml", "-n", "prod", "--outcome", "ok") == [3]
+            assert numbers("--outcome", "failed") == [5]
+            shown = call(address).output
+            assert "ann: propose a change of prod/g/orders.yaml; based on version 8" in shown
+            assert "mysql://app:******@db" in shown
+            assert "hush" not in shown
 
         await asyncio.to_thread(commands)
 

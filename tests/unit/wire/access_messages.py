@@ -100,6 +100,12 @@ OTHERS: dict[str, tuple[MessageType, Message]] = {
         native_pb2.ClusterCommandRequest(audited=True),
     ),
     "audit-with-bookkeeping": (MessageType.AUDIT, native_pb2.AuditRequest(bookkeeping=True)),
+    "audit-search": (
+        MessageType.AUDIT,
+        native_pb2.AuditRequest(
+            with_files=True, namespace="a", item="b", service="c", outcome="ok"
+        ),
+    ),
     "audit-before-a-time": (MessageType.AUDIT, native_pb2.AuditRequest(before_ms=300)),
     **{f"access-{name}": (MessageType.ACCESS, message) for name, message in _COMMANDS.items()},
     "access-secrets": (
@@ -130,6 +136,10 @@ OTHER_RESPONSES: dict[str, tuple[MessageType, Message]] = {
     "audit-with-operation": (
         MessageType.AUDIT,
         native_pb2.AuditResponse(entries=[{"operation": "config.purge", "subject": "a/b/c"}]),
+    ),
+    "audit-stopped": (
+        MessageType.AUDIT,
+        native_pb2.AuditResponse(is_filtered=True, stopped_at_ms=300),
     ),
     "access-imported-user": (
         MessageType.ACCESS,

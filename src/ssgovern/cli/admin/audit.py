@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import sys
 from datetime import UTC, datetime
 
 import click
+from click.core import ParameterSource
 
 from ssgovern import limits
 from ssgovern.cli.authors import shown_authors
@@ -16,24 +18,42 @@ from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, toned, visible
 from ssgovern.errors import DeadlineExceededError, InvalidArgumentError, UnavailableError
-from ssgovern.sdk.client.operating.audit import AuditTail, audit_page
+from ssgovern.sdk.client.operating.audit import AuditFilter, AuditTail, audit_page
+from ssgovern.sdk.client.operating.audit_wording import LINE, changes_in_words
 from ssgovern.wire.pb import native_pb2
 
 _POLL_S = 0.5
+_VERBS = {
+    "config.propose": "propose a change of",
+    "config.approve": "approve a change of",
+    "config.refuse": "refuse or withdraw a change of",
+    "config.read_secret": "read the secret",
+    "config.purge": "purge old versions of",
+    "access.own_password": "change the password of",
+}
+"""The operations whose own verb does not make a sentence with their subject."""
 
 _HELP = """\b
 Examples:
   ss-govern audit                         the newest 50 entries, of all nodes
   ss-govern audit --who ann --limit 500   one user's entries; for a token, use "token 4b1f…"
   ss-govern audit --follow --json         one JSON object a line, as entries are logged
-  ss-govern audit --json | jq '.entries[] | select(.outcome != "ok")'
-Requires the admin right. Nodes return their newest 2,000 entries; older ones are in the
-files audit*.jsonl of their data directories. Ctrl-C stops --follow with exit code 130.
+  ss-govern audit -n prod --item orders.yaml
+  ss-govern audit --service orders --outcome failed
+Requires the admin right. A search covers all entries that the nodes keep, or says how far it has
+looked. Ctrl-C stops --follow with exit code 130.
 """
 
 
 @click.command(epilog=_HELP)
 @click.option("--who", default="", help="Only this caller, as the log names it, and its tokens.")
+@click.option("--item", default="", help="Only configuration items whose names contain this.")
+@click.option("--service", default="", help="Only this service, its instances and its rules.")
+@click.option(
+    "--outcome",
+    type=click.Choice(["ok", "failed", "permission_denied", "unauthenticated"]),
+    help="Only this outcome; failed is any but ok.",
+)
 @click.option(
     "--limit",
     type=click.IntRange(1, 100_000),
@@ -52,18 +72,33 @@ files audit*.jsonl of their data directories. Ctrl-C stops --follow with exit co
 )
 @client_command
 async def audit(
-    target: Target, who: str, limit: int, bookkeeping: bool, follow: bool, count: int | None
+    target: Target,
+    who: str,
+    item: str,
+    service: str,
+    outcome: str | None,
+    limit: int,
+    bookkeeping: bool,
+    follow: bool,
+    count: int | None,
 ) -> int:
-    """Show the audit log: operator changes, changes over HTTP, and denied requests."""
+    """Show the audit log: operator changes, changes over HTTP, and denied requests.
+
+    It covers all namespaces, unless you name one with an option.
+    """
+    # A namespace from the environment must not hide entries.
+    source = click.get_current_context().get_parameter_source
+    is_named = ParameterSource.COMMANDLINE in (source("namespace"), source("namespace_name"))
+    about = AuditFilter(target.namespace if is_named else "", item, service, outcome or "")
     if follow:
         connection = ConnectionReport("entries resume after reconnecting")
         async with connected(target, connection.on_state_change) as registry:
-            reader = AuditTail(registry._session, who, bookkeeping=bookkeeping)
+            reader = AuditTail(registry._session, who, bookkeeping=bookkeeping, about=about)
             with connection.while_needed():
                 return await until_stopped(_follow(reader, target, limit, count))
     if count:
         raise InvalidArgumentError("--entries requires --follow", field="entries")
-    return await _list(target, who, limit, bookkeeping=bookkeeping)
+    return await _list(target, who, about, limit, bookkeeping=bookkeeping)
 
 
 async def _follow(reader: AuditTail, target: Target, newest: int, count: int | None) -> None:
@@ -92,51 +127,73 @@ async def _follow(reader: AuditTail, target: Target, newest: int, count: int | N
         await asyncio.sleep(_POLL_S)
 
 
-async def _list(target: Target, who: str, limit: int, *, bookkeeping: bool) -> int:
+async def _list(
+    target: Target, who: str, about: AuditFilter, limit: int, *, bookkeeping: bool
+) -> int:
     found: list[native_pb2.AuditEntry] = []
     failed: dict[int, str] = {}
-    after = ""
+    after, stopped_at_ms = "", 0
     async with connected(target) as registry:
         while True:
             page = await audit_page(
                 registry._session,
                 who=who,
                 after=after,
+                about=about,
                 bookkeeping=bookkeeping,
                 limit=min(limit - len(found), limits.AUDIT_PAGE_MAX),
                 deadline=asyncio.get_running_loop().time() + target.timeout_s,
             )
             found += page.entries
             failed |= page.failed
-            after = page.next_after
+            after, stopped_at_ms = page.next_after, max(stopped_at_ms, page.stopped_at_ms)
             if not after or len(found) >= limit:
                 break
         authors = await shown_authors(registry, (each.who for each in found))
     for node, why in failed.items():
         click.echo(f"Node {node} did not answer: {why}", err=True)
+    if stopped_at_ms:
+        warning = f"The search ran out of time, and may lack entries before {_when(stopped_at_ms)}."
+        click.echo(f"{warning} Narrow it, or read audit*.jsonl in the data directories.", err=True)
     if target.json:
-        print_json({"entries": [_document(each) for each in found], "more": bool(after)})
+        more = bool(after or stopped_at_ms)
+        print_json({"entries": [_document(each) for each in found], "more": more})
         return EXIT_OK
     for each in reversed(found):
         print(line_of(each, authors[each.who]))
     if not found:
-        click.echo("No recent audit entries.", err=True)
+        click.echo("No audit entry matches.", err=True)
     return EXIT_OK
 
 
 def line_of(each: native_pb2.AuditEntry, who: str = "") -> str:
-    """Format an entry as one line, escaping control characters."""
-    when = datetime.fromtimestamp(each.time_ms / 1000.0, UTC).astimezone()
+    """Format an entry as a sentence, with changed lines below it. Escapes control characters."""
     outcome = toned(each.outcome, "good" if each.outcome == "ok" else "bad", sys.stdout)
-    text = f"{who or each.who} from {each.origin or '?'} ({each.way}): {each.action} {each.target}"
-    if each.operation:
-        named = "" if each.subject == each.target else each.subject
-        text = f"{text.rstrip()} [{f'{each.operation} {named}'.rstrip()}]"
-    changes = [f"{one.name} {one.before or '-'} -> {one.after or '-'}" for one in each.changes]
-    rest = ", ".join([each.detail, *changes] if each.detail else changes)
-    line = f"{when:%Y-%m-%d %H:%M:%S}  {outcome}  {visible(text.rstrip())}"
-    at = toned(f"  at node {each.node_id}", "dim", sys.stdout)
-    return f"{line}{visible(f', {rest}') if rest else ''}{at}"
+    # The detail of a request over HTTP begins with its status, which the outcome repeats.
+    detail = each.detail if each.way == "native" else re.sub(r"^\d{3}\b ?", "", each.detail)
+    said = "; ".join(filter(None, (_request(each), changes_in_words(each, "en"), detail)))
+    at = toned(
+        visible(f"({each.way}, from {each.origin or '?'}, node {each.node_id})"), "dim", sys.stdout
+    )
+    lines = [f"{_when(each.time_ms)}  {outcome}  {visible(f'{who or each.who}: {said}')}  {at}"]
+    for change in each.changes:
+        for sign, text in (("-", change.before), ("+", change.after)):
+            if text and (line := LINE.fullmatch(change.name)):
+                lines.append(visible(f"    {line[1]:>4} {sign} {text}"))
+    return "\n".join(lines)
+
+
+def _request(entry: native_pb2.AuditEntry) -> str:
+    area, _, verb = entry.operation.partition(".")
+    if area in ("", "http"):
+        return f"{entry.action} {entry.target}".rstrip()
+    kind = "" if area in ("config", "access") else f" {area.removesuffix('s')}"
+    words = _VERBS.get(entry.operation, verb.replace("_", " ") + kind)
+    return f"{words} {entry.subject}".rstrip()
+
+
+def _when(time_ms: int) -> str:
+    return f"{datetime.fromtimestamp(time_ms / 1000.0, UTC).astimezone():%Y-%m-%d %H:%M:%S}"
 
 
 def _document(each: native_pb2.AuditEntry) -> dict[str, object]:

@@ -1,9 +1,11 @@
-"""`login` and `logout`: get a personal token through the browser, by single sign-on."""
+"""`login` and `logout`: get a personal token, with a password or by single sign-on."""
 
 from __future__ import annotations
 
 import asyncio
 import secrets
+import ssl
+import sys
 import threading
 import time
 import webbrowser
@@ -17,28 +19,52 @@ from ssgovern import limits
 from ssgovern.cli import saved_logins
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target, client_command, print_done
-from ssgovern.errors import InvalidArgumentError, PermissionDeniedError, UnauthenticatedError
+from ssgovern.errors import (
+    InvalidArgumentError,
+    PermissionDeniedError,
+    UnauthenticatedError,
+    UnavailableError,
+)
+from ssgovern.sdk.client.connecting.tls import Tls
 
 _HELP = """\b
 Examples:
   ss-govern login https://govern.example -s registry-1.example:7420 --tls
+  ss-govern login https://govern.example --user ann        asks for the password
   ss-govern login https://govern.example --no-browser      over SSH: paste the token
-CONSOLE is the nodes' http.public_url. Later commands with the same --server use the
+CONSOLE is the console's address. Later commands with the same --server use the
 login for 12 hours, unless they are given another token.
 """
 
 
 @click.command(epilog=_HELP)
 @click.argument("console", envvar="SS_GOVERN_CONSOLE")
-@click.option("--no-browser", is_flag=True, help="Sign on from another machine, and paste a token.")
+@click.option(
+    "-u", "--user", metavar="NAME", help="Log in with a password here, without a browser."
+)
+@click.option("--password-stdin", is_flag=True, help="With --user: read it from standard input.")
+@click.option("--no-browser", is_flag=True, help="Log in on another machine, and paste a token.")
 @client_command
-async def login(target: Target, console: str, no_browser: bool) -> int:
-    """Sign on through the browser, and save a token for later commands."""
+async def login(
+    target: Target, console: str, user: str | None, password_stdin: bool, no_browser: bool
+) -> int:
+    """Log in with a password or single sign-on, and save a token for later commands."""
     if not console.lower().startswith(("https://", "http://")):
         raise InvalidArgumentError(f"CONSOLE is a URL, such as https://{console}", field="console")
     until_s = time.time() + limits.HTTP_LOGIN_MS / 1000
     link, key = f"{console.rstrip('/')}/login/sso?command=", secrets.token_hex(16)
-    if no_browser:
+    if password_stdin and not user:
+        raise click.UsageError("--password-stdin needs --user")
+    if user:
+        password = (
+            sys.stdin.readline().rstrip("\r\n")
+            if password_stdin
+            else click.prompt("Password", hide_input=True, err=True)
+        )
+        token = await _with_password(
+            f"{console.rstrip('/')}/login?command=0-{key}", user, password, target
+        )
+    elif no_browser:
         click.echo(f"Open {link}0-{key}", err=True)
         token = click.prompt("Token", hide_input=True, err=True).strip()
     else:
@@ -60,6 +86,36 @@ async def logout(target: Target) -> int:
     """Delete the token that `login` has saved for --server."""
     was_saved = saved_logins.forget(target.server)
     return print_done(target, f"{'Logged out of' if was_saved else 'No login to'} {target.server}.")
+
+
+async def _with_password(url: str, user: str, password: str, target: Target) -> str:
+    import httpx  # Imported here, because it would slow the start of `logout`.
+
+    trust = ssl.create_default_context()
+    if isinstance(target.tls, Tls) and target.tls.ca:
+        trust.load_verify_locations(target.tls.ca)
+    # A proxy must not see a password that travels without TLS.
+    has_tls = url.lower().startswith("https:")
+    try:
+        async with httpx.AsyncClient(
+            timeout=target.timeout_s, verify=trust, trust_env=has_tls
+        ) as http:
+            answer = await http.post(url, data={"user": user, "password": password})
+        body = answer.json() if "json" in answer.headers.get("content-type", "") else {}
+    except (httpx.HTTPError, httpx.InvalidURL, ValueError) as error:
+        raise UnavailableError(
+            f"the console did not answer: {str(error) or type(error).__name__}"
+        ) from None
+    if isinstance(body, dict) and "token" in body:
+        return str(body["token"])
+    if isinstance(body, dict) and "detail" in body:
+        error_type = UnauthenticatedError if answer.status_code < 500 else UnavailableError
+        raise error_type(str(body["detail"]))
+    raise InvalidArgumentError(
+        f"CONSOLE answered HTTP {answer.status_code} without a token: check its address, and that"
+        " the nodes run 0.9 or later",
+        field="console",
+    )
 
 
 async def _through_browser(link: str, key: str) -> str:

@@ -169,7 +169,9 @@ async def _denials(visit: DoctorVisit) -> AsyncIterator[Finding]:
     registry = visit.namespaces[0]
     deadline = registry._deadline(None)
     try:
-        page = await audit_page(registry._session, limit=AUDIT_PAGE_MAX, deadline=deadline)
+        page = await audit_page(
+            registry._session, with_files=False, limit=AUDIT_PAGE_MAX, deadline=deadline
+        )
     except SsGovernError as error:
         yield replace(_not_checked("the audit log", error), level="advice")
         return

@@ -35,6 +35,8 @@ OF_SERVICES, OF_ITEMS = ("read", "register", "write"), ("config-read", "config-p
 """The only actions that an imported user has, whatever its roles grant."""
 ANONYMOUS_OF_NACOS = "from-nacos-anonymous"
 """The role of all clients of a Nacos that had no logins."""
+LOGIN_NOTE = "ss-govern login"
+"""The note of the tokens that this command gets."""
 TOKEN_HASH_BYTES = 32
 _PER_PART = 100
 """The maximum number of users or tokens in one log entry. Each takes at most 2 KiB."""
@@ -479,7 +481,9 @@ def _add_token(state: AccessState, token: Token, now_ms: int, built_in: BuiltIn)
                 f"the limit of {limits.ACCESS_TOKENS_MAX} tokens is reached: revoke some",
                 limit=limits.ACCESS_TOKENS_MAX,
             )
-    elif token.owner and state.users[token.owner].password_hash.startswith(SIGNED_ON):
+    elif token.owner and (
+        token.note == LOGIN_NOTE or state.users[token.owner].password_hash.startswith(SIGNED_ON)
+    ):
         # Every `ss-govern login` adds a token, so the old ones would bury those of programs.
         own = (old for old in state.tokens.values() if old.owner == token.owner)
         over = tuple(old.id for old in own if old.is_over(now_ms))

@@ -25,7 +25,7 @@ from ssgovern.sdk.client.following.watch import Target
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.operating import all_nodes
 from ssgovern.sdk.client.operating.applications import applications_of
-from ssgovern.sdk.client.operating.audit import AuditPage, audit_page
+from ssgovern.sdk.client.operating.audit import ANY_ENTRY, AuditFilter, AuditPage, audit_page
 from ssgovern.sdk.client.operating.observed import EventFilter, EventPage
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
@@ -205,7 +205,14 @@ class ClusterClient:
         )
 
     async def audit(
-        self, who: str, after: str, limit: int, before_ms: int = 0, *, bookkeeping: bool = False
+        self,
+        who: str,
+        after: str,
+        limit: int,
+        before_ms: int = 0,
+        *,
+        bookkeeping: bool = False,
+        about: AuditFilter = ANY_ENTRY,
     ) -> AuditPage:
         """Return a page of the audit entries of all nodes, optionally of one principal only."""
         session = await self.session()
@@ -216,6 +223,7 @@ class ClusterClient:
             after=after,
             before_ms=before_ms,
             bookkeeping=bookkeeping,
+            about=about,
             limit=limit,
             deadline=deadline,
         )

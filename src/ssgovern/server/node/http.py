@@ -8,6 +8,7 @@ always get a response.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 from ssgovern.components import with_component
@@ -80,6 +81,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
         audit=node.audit,
     )
     gate.set_password = node.access_commands.replace_password
+    gate.issue_token = partial(node.access_commands.issue_login_token, node.access)
     if whole.sso.issuer:
         # Imported here, because its libraries add to the start of every other node.
         from ssgovern.server.node.access.sign_on import offer_sign_on

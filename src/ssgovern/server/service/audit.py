@@ -12,13 +12,17 @@ from __future__ import annotations
 import heapq
 import re
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from functools import lru_cache
+from itertools import islice
+from urllib.parse import unquote
 
 from ssgovern import limits
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnauthenticatedError
+from ssgovern.model.authors import person_of
 from ssgovern.model.hosts import counted_as
 from ssgovern.model.names import SYSTEM_NAMESPACE
+from ssgovern.model.passwords import HIDDEN, is_credential, without_passwords
 from ssgovern.server.service.access import ANYBODY, Principal
 from ssgovern.server.service.refused_clients import RefusedClients
 from ssgovern.wire.pb import native_pb2
@@ -29,6 +33,7 @@ _NODE = re.compile(r"node [0-9]+|a node")
 
 Changed = tuple[str, str, str]
 """A field's name, old value and new value. An unknown or absent value is empty."""
+FileSearch = Callable[[native_pb2.AuditRequest], Awaitable[native_pb2.AuditResponse]]
 
 # Cached because it runs for every anonymous change, and parsing an IPv6 address is slow.
 _counted_as = lru_cache(maxsize=1_024)(counted_as)
@@ -60,9 +65,50 @@ def _is_refusal(way: str, error: SsGovernError | None) -> bool:
     return isinstance(error, UnauthenticatedError) and way != "console"
 
 
-def _is_by(entry: native_pb2.AuditEntry, who: str) -> bool:
-    """Whether the caller has this name, or is "token ID of" that user."""
-    return who in (entry.who, entry.who.partition(" of ")[2])
+def matches(entry: native_pb2.AuditEntry, wanted: native_pb2.AuditRequest) -> bool:
+    """Whether a request selects an entry."""
+    if 0 < wanted.before <= entry.number or 0 < wanted.before_ms <= entry.time_ms:
+        return False
+    if wanted.who and wanted.who not in (entry.who, person_of(entry.who)):
+        return False
+    if wanted.outcome not in ("", entry.outcome, OK if entry.outcome == OK else "failed"):
+        return False
+    if not wanted.bookkeeping and _is_bookkeeping(entry):
+        return False
+    return not (wanted.namespace or wanted.item or wanted.service) or _is_about(entry, wanted)
+
+
+def _is_about(entry: native_pb2.AuditEntry, wanted: native_pb2.AuditRequest) -> bool:
+    subject, service = entry.subject or entry.target, wanted.service
+    if subject.startswith("/"):
+        # A request that was rejected before its operation was known has only its path.
+        path = f"{unquote(subject)}/"
+        names = (each for each in (wanted.namespace, service) if each)
+        return wanted.item in path and all(f"/{each}/" in path for each in names)
+    namespace, _, rest = subject.partition("/")
+    name = rest.partition("/")[2] or rest
+    is_item = entry.operation.startswith("config.") or entry.action.endswith("_config")
+    members = [each.name for each in entry.changes] if entry.operation == "config.release" else []
+    # A service's rules and its other own items begin with `@SERVICE/`.
+    own = f"@{service}/" if is_item else f"{service}/"
+    return (
+        bool(rest)
+        and wanted.namespace in ("", namespace)
+        and (not wanted.item or (is_item and any(wanted.item in e for e in (name, *members))))
+        and (not service or f"{name}/".startswith(own))
+    )
+
+
+def _without_password(change: Changed) -> Changed:
+    name, *values = change
+    if not name.startswith("metadata"):
+        return change
+    most = 2 * limits.AUDIT_TEXT_CHARS_MAX
+    before, after = (
+        HIDDEN if each and is_credential(name) else without_passwords(each[:most])
+        for each in values
+    )
+    return name, before, after
 
 
 class _RateLimit:
@@ -112,6 +158,9 @@ class Audit:
         self.lost = 0
         """The number of entries that could not be written to disk."""
         self.on_entry: Callable[[native_pb2.AuditEntry], None] = _ignore
+        self.search_files: FileSearch | None = None
+        self.forgotten = self._forgotten_bookkeeping = 0
+        """The highest number of an entry that may be only in the files."""
 
     def restore(self, entries: Iterable[native_pb2.AuditEntry]) -> None:
         """Add the entries of earlier runs, oldest first."""
@@ -166,7 +215,9 @@ class Audit:
             detail=(detail if error is None else f"{detail} {error.message}".strip())[:limit],
             changes=[
                 native_pb2.AuditField(name=name[:limit], before=before[:limit], after=after[:limit])
-                for name, before, after in changed[: limits.AUDIT_FIELDS_MAX]
+                for name, before, after in map(
+                    _without_password, changed[: limits.AUDIT_FIELDS_MAX]
+                )
             ],
             node_id=self.node_id,
             operation=operation,
@@ -177,18 +228,19 @@ class Audit:
 
     def _keep(self, entry: native_pb2.AuditEntry) -> None:
         if is_anonymous_failure(entry):
-            self._anonymous_failures.append(entry)
+            kept = self._anonymous_failures
         elif _is_bookkeeping(entry):
-            self._bookkeeping.append(entry)
-        elif entry.operation == READ_SECRET:
-            self._secret_reads.append(entry)
+            kept = self._bookkeeping
         else:
-            self._entries.append(entry)
+            kept = self._secret_reads if entry.operation == READ_SECRET else self._entries
+        if len(kept) == kept.maxlen and kept is self._bookkeeping:
+            self._forgotten_bookkeeping = kept[0].number
+        elif len(kept) == kept.maxlen:
+            self.forgotten = max(self.forgotten, kept[0].number)
+        kept.append(entry)
 
     def page(self, request: native_pb2.AuditRequest) -> native_pb2.AuditResponse:
-        """Return entries, the newest first."""
-        limit = min(request.limit or limits.AUDIT_PAGE_MAX, limits.AUDIT_PAGE_MAX)
-        found = native_pb2.AuditResponse(node_id=self.node_id)
+        """Return entries from memory, the newest first."""
         newest_first = heapq.merge(
             reversed(self._entries),
             reversed(self._secret_reads),
@@ -197,17 +249,34 @@ class Audit:
             key=lambda entry: entry.number,
             reverse=True,
         )
-        for entry in newest_first:
-            if len(found.entries) == limit:
-                break
-            if request.before and entry.number >= request.before:
-                continue
-            if request.before_ms and entry.time_ms >= request.before_ms:
-                continue
-            if request.who and not _is_by(entry, request.who):
-                continue
-            found.entries.append(entry)
-        return found
+        found = islice(
+            (each for each in newest_first if matches(each, request)), _page_size(request)
+        )
+        return native_pb2.AuditResponse(node_id=self.node_id, entries=found, is_filtered=True)
+
+    async def search(self, request: native_pb2.AuditRequest) -> native_pb2.AuditResponse:
+        """Like `page`, but go on in the files if the request asks for that."""
+        page, size = self.page(request), _page_size(request)
+        forgotten = max(self.forgotten, self._forgotten_bookkeeping if request.bookkeeping else 0)
+        recent = [each for each in page.entries if each.number > forgotten]
+        if len(recent) == size or not (forgotten and request.with_files and self.search_files):
+            return page
+        rest = native_pb2.AuditRequest()
+        rest.CopyFrom(request)
+        rest.before = min(request.before or forgotten + 1, forgotten + 1)
+        rest.limit = size - len(recent)
+        older = await self.search_files(rest)
+        return native_pb2.AuditResponse(
+            node_id=self.node_id,
+            entries=[*recent, *older.entries],
+            is_filtered=True,
+            stopped_at_ms=older.stopped_at_ms,
+        )
+
+
+def _page_size(request: native_pb2.AuditRequest) -> int:
+    """Return the most entries that a response may have."""
+    return min(request.limit or limits.AUDIT_PAGE_MAX, limits.AUDIT_PAGE_MAX)
 
 
 def _ignore(_entry: native_pb2.AuditEntry) -> None:

@@ -1069,26 +1069,40 @@ class AccessResponse(_message.Message):
     def __init__(self, sentence: _Optional[str] = ..., token: _Optional[str] = ..., state: _Optional[_Union[_access_pb2.AccessChanged, _Mapping]] = ..., principal: _Optional[str] = ..., enforced: _Optional[bool] = ..., for_backup: _Optional[bool] = ..., uses: _Optional[_Iterable[_Union[TokenUse, _Mapping]]] = ..., uses_minutes: _Optional[int] = ..., secrets: _Optional[_Union[AcceptedSecrets, _Mapping]] = ..., knows_imported_users: _Optional[bool] = ...) -> None: ...
 
 class AuditRequest(_message.Message):
-    __slots__ = ("limit", "before", "who", "before_ms", "bookkeeping")
+    __slots__ = ("limit", "before", "who", "before_ms", "bookkeeping", "with_files", "namespace", "item", "service", "outcome")
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     BEFORE_FIELD_NUMBER: _ClassVar[int]
     WHO_FIELD_NUMBER: _ClassVar[int]
     BEFORE_MS_FIELD_NUMBER: _ClassVar[int]
     BOOKKEEPING_FIELD_NUMBER: _ClassVar[int]
+    WITH_FILES_FIELD_NUMBER: _ClassVar[int]
+    NAMESPACE_FIELD_NUMBER: _ClassVar[int]
+    ITEM_FIELD_NUMBER: _ClassVar[int]
+    SERVICE_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
     limit: int
     before: int
     who: str
     before_ms: int
     bookkeeping: bool
-    def __init__(self, limit: _Optional[int] = ..., before: _Optional[int] = ..., who: _Optional[str] = ..., before_ms: _Optional[int] = ..., bookkeeping: _Optional[bool] = ...) -> None: ...
+    with_files: bool
+    namespace: str
+    item: str
+    service: str
+    outcome: str
+    def __init__(self, limit: _Optional[int] = ..., before: _Optional[int] = ..., who: _Optional[str] = ..., before_ms: _Optional[int] = ..., bookkeeping: _Optional[bool] = ..., with_files: _Optional[bool] = ..., namespace: _Optional[str] = ..., item: _Optional[str] = ..., service: _Optional[str] = ..., outcome: _Optional[str] = ...) -> None: ...
 
 class AuditResponse(_message.Message):
-    __slots__ = ("node_id", "entries")
+    __slots__ = ("node_id", "entries", "is_filtered", "stopped_at_ms")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    IS_FILTERED_FIELD_NUMBER: _ClassVar[int]
+    STOPPED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     entries: _containers.RepeatedCompositeFieldContainer[AuditEntry]
-    def __init__(self, node_id: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[AuditEntry, _Mapping]]] = ...) -> None: ...
+    is_filtered: bool
+    stopped_at_ms: int
+    def __init__(self, node_id: _Optional[int] = ..., entries: _Optional[_Iterable[_Union[AuditEntry, _Mapping]]] = ..., is_filtered: _Optional[bool] = ..., stopped_at_ms: _Optional[int] = ...) -> None: ...
 
 class AuditEntry(_message.Message):
     __slots__ = ("number", "time_ms", "who", "origin", "way", "action", "target", "outcome", "detail", "changes", "node_id", "operation", "subject")

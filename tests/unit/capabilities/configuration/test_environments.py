@@ -47,6 +47,41 @@ def test_spellings_and_syntaxes_that_spring_binds_alike_are_equal(other: ItemCon
     assert compared(source, other).status == "same"
 
 
+def test_keys_that_are_only_spelled_alike_are_reported() -> None:
+    """As keys of a map they differ, so the comparison names them, also inside a list."""
+    source = item("db:\n  slave_1: a\nl:\n- maxSize: 1\ncodes:\n  404: x\n")
+    found = compared(source, item("db.slave1=a\nl[0].max_size=1\ncodes.404=x", "properties"))
+    assert found.status == "same"
+    assert [each[1:] for each in found.respelled] == [
+        ("db.slave_1", "db.slave1"),
+        ("l[0].maxSize", "l[0].max_size"),
+    ]
+
+
+@pytest.mark.parametrize("syntax", ["properties", "toml"])
+def test_the_end_of_a_long_value_is_marked_and_its_password_hidden(syntax: str) -> None:
+    """This holds by key and by line, however long the equal part is."""
+    url = "url=mysql://app:{0}Hush@db-{0}/shop?" + "a=1&" * 2_000 + "b=2{1}"
+    found = compared(item(url.format("test", "&c=3"), syntax), item(url.format("prod", ""), syntax))
+    if found.lines:
+        [(old, new)] = found.lines.rows
+        assert old is not None
+        assert new is not None
+        found = found._replace(marks=[(new.parts, old.parts)])
+    [(source, target)] = found.marks
+    assert [each.text for each in source if each.differs] == ["db-test", "&c=3"]
+    assert [each.text for each in target if each.differs] == ["db-prod"]
+    assert "Hush" not in repr(found)
+
+
+def test_a_document_for_a_cloud_platform_has_its_own_keys() -> None:
+    """Its value does not hide the general one, and a general key is not promoted into it."""
+    cloud = "---\nspring.config.activate.on-cloud-platform: kubernetes\na: 3\n"
+    source, target = item(f"a: 1\nb: 1\n{cloud}"), item(f"a: 2\n{cloud}")
+    assert compared(source, target).changed == [("a", "1", "2")]
+    assert promoted(source, target, ["b"])[0].decode() == f"a: 2\nb: 1\n{cloud}"
+
+
 def test_missing_keys_are_told_from_other_values() -> None:
     """A list is one key, a profile's keys are its own, and a password is never shown."""
     profile = "---\nspring.config.activate.on-profile: eu\n"

@@ -100,7 +100,7 @@ def test_concurrent_pages_share_one_query() -> None:
 
     class Slow(FarNodes):
         async def audit(
-            self, who: str, after: str, limit: int, before_ms: int = 0, *, bookkeeping: bool = False
+            self, who: str, after: str, limit: int, before_ms: int = 0, **_filters: object
         ) -> AuditPage:
             self.asked.append(MessageType.AUDIT)
             await asyncio.sleep(0.01)

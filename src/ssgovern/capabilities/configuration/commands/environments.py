@@ -15,6 +15,8 @@ from ssgovern.capabilities.configuration.commands.transfer import (
     dry_run_option,
 )
 from ssgovern.capabilities.configuration.commands.warnings import check_strictly, strict_options
+from ssgovern.capabilities.configuration.content.difference import DiffLine
+from ssgovern.capabilities.configuration.content.marking import Marked
 from ssgovern.capabilities.configuration.environments import comparing
 from ssgovern.capabilities.configuration.environments.differences import (
     ItemContent,
@@ -33,12 +35,15 @@ from ssgovern.errors import (
     RevisionConflictError,
     UnsupportedTypeError,
 )
+from ssgovern.model.passwords import without_passwords
 from ssgovern.sdk.client.capability import in_namespace
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.namespaces import namespace_names
 from ssgovern.sdk.configuration.values import ConfigVersion
 
-_VALUE_CHARS_MAX = 120
+_VALUE_CHARS_MAX = 2_000
+_PLAIN_CHARS_MAX = 40
+"""Longer values are printed below each other, with their differences marked."""
 _to_item_option = click.option("--to-item", metavar="NAME", help="[default: the same]")
 
 _COMPARE_HELP = """\b
@@ -46,6 +51,7 @@ Examples:
   ss-govern config compare -n test --to-namespace prod
   ss-govern config compare orders-test.yaml -n test --to-namespace prod --to-item orders-prod.yaml
 \b
+[[…]] marks the parts in which long values differ. Passwords are hidden.
 Exits with 1 if the destination lacks an item or a key, or if an item could not be compared.
 """
 
@@ -92,16 +98,27 @@ async def compare(
         labels = await _labels(registry, target, other)
     if target.json:
         sides = {"source": target.namespace, "target": other.namespace}
-        print_json(sides | {"same": found.same, "items": [*map(_document, found.items)]})
+        items = [_document(each) for each in found.items if each.status != "same"]
+        respelled = [
+            {"group": item.group, "name": item.name, **each._asdict()}
+            for item in found.items
+            for each in item.respelled
+        ]
+        print_json(sides | {"same": found.same, "items": items, "respelled": respelled})
     else:
         for each in found.items:
             click.echo("\n".join(map(visible, _lines(each, *labels))))
-        lacking = sum(each.rank == 0 for each in found.items)
+        n, to = found.counts, visible(labels[1])
         click.echo(
-            f"{counted(found.same + len(found.items), 'item')}: {found.same:,} equal,"
-            f" {lacking:,} incomplete in {visible(labels[1])}, {len(found.items) - lacking:,} other"
+            f"{counted(found.same + n['lacking'] + n['other'], 'item')}: {found.same:,} equal,"
+            f" {n['lacking']:,} incomplete in {to}, {n['other']:,} other"
         )
-    fails = any(fail_on == "any" or each.rank <= 1 for each in found.items)
+        click.echo(
+            f"keys: {n['missing']:,} missing in {to}, {n['extra']:,} only in {to},"
+            f" {n['changed']:,} with other values, {n['respelled']:,} spelled differently"
+        )
+    different = (each for each in found.items if each.status != "same")
+    fails = any(fail_on == "any" or each.rank <= 1 for each in different)
     return EXIT_FAILED if fails else EXIT_OK
 
 
@@ -121,6 +138,7 @@ async def _labels(registry: Registry, source: Target, target: Target) -> tuple[s
 
 
 def _lines(item: ItemDifference, source: str, target: str) -> Iterator[str]:
+    labels = [each.rjust(max(len(source), len(target))) for each in (source, target)]
     states = {"missing": f"missing in {target}", "extra": f"only in {target}"}
     notes = states.get(item.status), "secret" if item.is_secret else "", item.problem
     yield ": ".join(filter(None, (f"{item.group}/{item.name}", *notes)))
@@ -128,19 +146,30 @@ def _lines(item: ItemDifference, source: str, target: str) -> Iterator[str]:
         yield f"  {states['missing']}: {each.key} = {_short(each.source)}"
     for each in item.extra:
         yield f"  {states['extra']}: {each.key} = {_short(each.target)}"
-    for key, own, other in item.changed:
-        yield f"  differs: {key} = {_short(own)} in {source}, {_short(other)} in {target}"
+    for (key, own, other), marks in zip(item.changed, item.marks, strict=True):
+        if own == other:
+            yield f"  differs: {key}, in a hidden part of {_short(own)}"
+        elif max(len(own or ""), len(other or "")) <= _PLAIN_CHARS_MAX:
+            yield f"  differs: {key} = {_short(own)} in {source}, {_short(other)} in {target}"
+        else:
+            yield f"  differs: {key}"
+            yield from (
+                f"    {label}: {_bracketed(e)}" for label, e in zip(labels, marks, strict=True)
+            )
+    for _, own, other in item.respelled:
+        yield f"  spelled differently: {own} in {source}, {other} in {target}"
     for side, label in ((1, source), (0, target)):
-        yield from (f"  line only in {label}: {each}" for each in _own_lines(item, side))
+        texts = (_bracketed(each.parts) or each.text for each in _own_lines(item, side))
+        yield from (f"  line only in {label}: {each}" for each in texts)
     if item.lines and item.lines.more:
         yield f"  and up to {counted(item.lines.more, 'more line')}"
     if item.status == "different" and not (item.missing or item.extra or item.changed):
         yield from () if item.lines and item.lines.rows else ("  the contents differ",)
 
 
-def _own_lines(item: ItemDifference, side: int) -> list[str]:
+def _own_lines(item: ItemDifference, side: int) -> list[DiffLine]:
     lines = (row[side] for row in (item.lines.rows if item.lines else ()))
-    return [each.text for each in lines if each and each.sign in "+-"]
+    return [each for each in lines if each and each.sign in "+-"]
 
 
 def _short(value: str | None) -> str:
@@ -148,8 +177,13 @@ def _short(value: str | None) -> str:
     return text[:_VALUE_CHARS_MAX] + ("…" if text[_VALUE_CHARS_MAX:] else "")
 
 
+def _bracketed(parts: Marked) -> str:
+    return "".join(f"[[{e.text}]]" if e.differs else e.text for e in parts).replace("\n", ", ")
+
+
 def _document(item: ItemDifference) -> dict[str, object]:
     keys = {"missing": item.missing, "extra": item.extra, "changed": item.changed}
+    source, target = ([each.text for each in _own_lines(item, side)] for side in (1, 0))
     return {
         "group": item.group,
         "name": item.name,
@@ -157,7 +191,7 @@ def _document(item: ItemDifference) -> dict[str, object]:
         "secret": item.is_secret,
         "problem": item.problem or None,
         **{kind: [each._asdict() for each in rows] for kind, rows in keys.items()},
-        "lines": item.lines and {"source": _own_lines(item, 1), "target": _own_lines(item, 0)},
+        "lines": item.lines and {"source": source, "target": target},
     }
 
 
@@ -219,7 +253,7 @@ async def promote_keys(
         if not target.json and present.secret:
             click.echo(visible(f"{to_item} is secret. These keys change: {', '.join(changed)}"))
         elif not target.json:
-            show_difference(present.text, content.decode(), to_item)
+            show_difference(present.text, content.decode(), to_item, shown=without_passwords)
         if strict or dry_run:
             await items.check(to_item, content, group=group)
             warnings = await items.review(to_item, content, group=group)

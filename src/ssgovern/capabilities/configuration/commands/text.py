@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 import shutil
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, nullcontext
 from itertools import zip_longest
 from pathlib import Path
@@ -125,14 +125,20 @@ def note_if_binary(old: bytes | None, new: bytes | None) -> bool:
 
 
 def show_difference(
-    old: str, new: str, name: str, older: str = "present", newer: str = "new"
+    old: str,
+    new: str,
+    name: str,
+    older: str = "present",
+    newer: str = "new",
+    *,
+    shown: Callable[[str], str] = str,
 ) -> None:
-    """Print a difference as `diff -u` does."""
+    """Print a difference as `diff -u` does. `shown` may hide parts of each line."""
     lines = difflib.unified_diff(
         old.splitlines(), new.splitlines(), f"{name} {older}", f"{name} {newer}", lineterm=""
     )
     for line in lines:
-        click.echo(toned(line, _TONES.get(line[:1], ""), sys.stdout))
+        click.echo(toned(line[:1] + shown(line[1:]), _TONES.get(line[:1], ""), sys.stdout))
 
 
 def show_side_by_side(old: str, new: str, older: str, newer: str) -> None:

@@ -35,6 +35,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name, valid_key
+from ssgovern.model.passwords import without_passwords
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.configuration.documents import version_from_wire
 from ssgovern.sdk.configuration.drafts import new_version
@@ -124,7 +125,9 @@ async def _review(site: Site, call: ConsoleCall) -> Response:
     compared = None
     if not it.present.secret:
         contents = it.present.content, it.wanted.content
-        compared = await site.worker_queue.do(_ASKER, shown_difference, *contents)
+        compared = await site.worker_queue.do(
+            _ASKER, shown_difference, *contents, without_passwords
+        )
     warnings = await replacement_warnings(call, stored, [it.key])
     warnings += await stored.warnings(it.key, it.wanted)
     return html(piece("config_promotion", it.key, it.changed, compared, warnings, it.seen))

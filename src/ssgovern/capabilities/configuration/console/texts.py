@@ -79,8 +79,21 @@ TEXTS = {
     "compare_same_name": Text("the same", "同名"),
     "compare_go": Text("Compare", "对比"),
     "compare_summary": Text(
-        "Items that are incomplete in {ns}: {lacking}. Other differences: {other}. Equal: {same}.",
-        "在 {ns} 中缺失或缺键的配置项 {lacking} 个，有其他差异的 {other} 个，一致的 {same} 个。",
+        "Items: {same} equal, {lacking} incomplete in {ns}, {other} with other differences.",
+        "配置项：一致 {same} 个，在 {ns} 中缺失或缺键 {lacking} 个，有其他差异 {other} 个。",
+    ),
+    "compare_keys": Text(
+        "Keys: {missing} missing in {ns}, {extra} only in {ns}, {changed} with other values,"
+        " {respelled} spelled differently.",
+        "键：{ns} 中缺少 {missing} 个，仅 {ns} 中有 {extra} 个，值不同 {changed} 个，拼写不同"
+        " {respelled} 个。",
+    ),
+    "compare_hidden": Text("A hidden part differs.", "被隐藏的部分不同。"),
+    "compare_respelled": Text(
+        "Spelled differently: {source} in {ns}, {target} in {namespace}. As keys of a map, these"
+        " are two keys.",
+        "拼写不同：{ns} 中为 {source}，{namespace} 中为 {target}。作为 Map 的键时，"
+        "它们是两个不同的键。",
     ),
     "compare_more": Text(
         "{n} more are not shown. `ss-govern config compare` lists all.",

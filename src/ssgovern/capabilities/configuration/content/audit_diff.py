@@ -1,7 +1,7 @@
 """Lists the differences between two versions of an item, for the audit log.
 
-Pure. Invariants: the diff of a secret only shows that it changed; binary content is never compared
-by line; the cost of a diff is bounded.
+Pure. Invariants: the diff of a secret only shows that it changed, and other diffs hide passwords;
+binary content is never compared by line; the cost of a diff is bounded.
 """
 
 from __future__ import annotations
@@ -11,6 +11,8 @@ from difflib import SequenceMatcher
 from itertools import islice, zip_longest
 
 from ssgovern.capabilities.configuration.content.difference import is_binary
+from ssgovern.limits import AUDIT_TEXT_CHARS_MAX
+from ssgovern.model.passwords import without_passwords
 from ssgovern.sdk.configuration import limits
 from ssgovern.server.service.audit import Changed
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -39,7 +41,7 @@ def changes_between(before: pb.ConfigVersion | None, after: pb.ConfigVersion) ->
             found.append(("bytes", str(old.size_bytes), str(after.size_bytes)))
     else:
         lines = list(islice(_lines(_text(old), _text(after)), _LINES_MAX + 1))
-        found += lines[:_LINES_MAX]
+        found += [(name, _shown(a), _shown(b)) for name, a, b in lines[:_LINES_MAX]]
         if len(lines) > _LINES_MAX:
             found.append(("more lines", "…", "…"))
     return found
@@ -49,6 +51,11 @@ def purge_changes(purged: pb.PurgeConfigResponse) -> list[Changed]:
     """Return what a purge changed."""
     changes = [("oldest version", str(purged.oldest - purged.versions), str(purged.oldest))]
     return [*changes, ("proposals", str(purged.proposals), "")] if purged.proposals else changes
+
+
+def _shown(line: str) -> str:
+    # An entry keeps less than this, so what is cut off here would not be seen.
+    return without_passwords(line[: 2 * AUDIT_TEXT_CHARS_MAX])
 
 
 def _yes_or_no(version: pb.ConfigVersion) -> str:

@@ -6,10 +6,12 @@ long to compare, all of it is shown as replaced.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from difflib import SequenceMatcher
-from itertools import groupby, takewhile, zip_longest
+from itertools import groupby, zip_longest
 from typing import NamedTuple
+
+from ssgovern.capabilities.configuration.content.marking import Marked, alike, marked
 
 _CONTEXT = 3
 """Lines shown before and after a change."""
@@ -18,6 +20,7 @@ COMPARED_MAX = 5_000
 _ROWS_MAX = 1_000
 """Maximum number of rows shown."""
 _LINE_CHARS_MAX = 1_000
+_MARKED_CHARS_MIN, _MARKED_ROWS_MAX = 60, 50
 
 
 class DiffLine(NamedTuple):
@@ -33,6 +36,8 @@ class DiffLine(NamedTuple):
     text: str
     ends: bool = True
     """Whether the line ends with a newline. Only the last line of a text may lack one."""
+    parts: Marked = ()
+    """For a long line beside another, its text with the differences marked."""
 
 
 DiffRow = tuple[DiffLine | None, DiffLine | None]
@@ -99,13 +104,22 @@ def is_binary(content: bytes) -> bool:
         return True
 
 
-def shown_difference(before: str | bytes, after: str | bytes) -> Diff:
-    """Return a side-by-side diff, truncated for display."""
+def shown_difference(
+    before: str | bytes, after: str | bytes, shown: Callable[[str], str] = str
+) -> Diff:
+    """Return a side-by-side diff, truncated for display. `shown` may first hide parts of a line."""
     if any(isinstance(each, bytes) and is_binary(each) for each in (before, after)):
         return Diff([], 0, is_binary=before != after)
     old, new = (each.decode() if isinstance(each, bytes) else each for each in (before, after))
-    rows = side_by_side(map(_shortened, difference(old, new)))
-    return Diff(rows[:_ROWS_MAX], len(rows[_ROWS_MAX:]))
+    all_rows, rows, marks_left = side_by_side(difference(old, new)), [], _MARKED_ROWS_MAX
+    for row in all_rows[:_ROWS_MAX]:
+        left, right = (each and each._replace(text=shown(each.text)) for each in row)
+        is_long = any(each and len(each.text) > _MARKED_CHARS_MIN for each in row)
+        if left and right and left.sign == "-" and is_long and marks_left:
+            parts, marks_left = marked(left.text, right.text), marks_left - 1
+            left, right = left._replace(parts=parts[0]), right._replace(parts=parts[1])
+        rows.append((left and _shortened(left), right and _shortened(right)))
+    return Diff(rows, len(all_rows) - len(rows))
 
 
 def _shortened(line: DiffLine) -> DiffLine:
@@ -140,8 +154,3 @@ def _lines(step: _Step, a: Sequence[str], b: Sequence[str], start: int) -> Itera
 def _line(sign: str, old: int, new: int, text: str) -> DiffLine:
     plain = text.rstrip("\r\n")
     return DiffLine(sign, old, new, plain, plain != text)
-
-
-def alike(a: Sequence[str], b: Sequence[str]) -> int:
-    """Return how many lines two texts have in common at the beginning."""
-    return sum(1 for _ in takewhile(lambda pair: pair[0] == pair[1], zip(a, b, strict=False)))

@@ -10,7 +10,8 @@ from collections.abc import Sequence
 from difflib import SequenceMatcher
 from typing import NamedTuple
 
-from ssgovern.capabilities.configuration.content.difference import COMPARED_MAX, alike
+from ssgovern.capabilities.configuration.content.difference import COMPARED_MAX
+from ssgovern.capabilities.configuration.content.marking import alike
 
 MINE, BETWEEN, THEIRS = "<<<<<<< your edit", "=======", ">>>>>>> published meanwhile"
 

@@ -54,6 +54,12 @@ class SpringDocument(NamedTuple):
         return modern or self.settings.get("spring.profiles", [])
 
     @property
+    def scope(self) -> str:
+        """All that limits where the document applies, its cloud platform too; else empty."""
+        platforms = self.settings.get("spring.config.activate.oncloudplatform", [])
+        return ",".join([*self.condition, *(f"cloud:{each.lower()}" for each in platforms)])
+
+    @property
     def included(self) -> list[str]:
         """The profiles that the document adds."""
         return self.settings.get("spring.profiles.include", [])

@@ -199,9 +199,10 @@ class Archive:
             return self._saved(path).text
 
     def _saved(self, path: str) -> SavedFile:
-        return read_saved(self._read(path, limits.CONFIG_ZIP_DIRECTORY_BYTES_MAX), self._encoding)
+        content = self._read(path, limits.CONFIG_ZIP_DIRECTORY_BYTES_MAX, is_index=True)
+        return read_saved(content, self._encoding)
 
-    def _read(self, path: str, limit: int) -> bytes:
+    def _read(self, path: str, limit: int, *, is_index: bool = False) -> bytes:
         entry = self._entries[path]
         if entry.flag_bits & _ENCRYPTED:
             raise InvalidArgumentError("it is encrypted: make a zip file without a password")
@@ -218,9 +219,10 @@ class Archive:
             self._counted.add(path)
             self._total_bytes += len(content)
         if len(content) > limit:
-            most = limits.CONFIG_CONTENT_BYTES_MAX
+            most = limit if is_index else limits.CONFIG_CONTENT_BYTES_MAX
+            what = "an export's index" if is_index else "an item"
             raise LimitExceededError(
-                f"it exceeds the size limit of an item, {most >> 10} KiB ({most} bytes)", limit=most
+                f"it exceeds the size limit of {what}, {most >> 10} KiB ({most} bytes)", limit=most
             )
         if self._total_bytes > (most := limits.CONFIG_ZIP_BYTES_MAX):
             raise LimitExceededError(

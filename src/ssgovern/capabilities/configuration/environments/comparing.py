@@ -48,6 +48,16 @@ class Comparison(NamedTuple):
 
     items: list[ItemDifference]
     same: int
+    """The number of equal items. Those that only spell a key differently are also in `items`."""
+
+    @property
+    def counts(self) -> dict[str, int]:
+        """The numbers of items that the target lacks something of or that differ, and of keys."""
+        lacking = sum(each.rank == 0 for each in self.items)
+        other = sum(each.status != "same" for each in self.items) - lacking
+        kinds = "missing", "extra", "changed", "respelled"
+        keys = {kind: sum(len(getattr(each, kind)) for each in self.items) for kind in kinds}
+        return {"lacking": lacking, "other": other, **keys}
 
 
 async def compare(
@@ -88,10 +98,9 @@ async def compare(
             else:
                 found.append(_without_contents(group, name, own, other))
         found += await differences(pairs)
-    found = sorted(
-        (e for e in found if e.status != "same"), key=lambda e: (e.rank, e.group, e.name)
-    )
-    return Comparison(found, len(names) - len(found))
+    found = [each for each in found if each.status != "same" or each.respelled]
+    found.sort(key=lambda each: (each.rank, each.group, each.name))
+    return Comparison(found, len(names) - sum(each.status != "same" for each in found))
 
 
 async def _listed(place: Place) -> dict[_Name, ConfigVersion]:

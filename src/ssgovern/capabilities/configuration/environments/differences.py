@@ -1,23 +1,27 @@
 """Finds the differences between the two sides of one item. Pure.
 
-Invariant: if either side is secret, the result has no value and no line of either side.
+Invariants: if either side is secret, the result has no value and no line of either side. Otherwise
+passwords are hidden before anything is marked or shortened, because pipelines keep their logs.
 """
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
+from itertools import starmap
 from typing import Literal, NamedTuple
 
 from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
-from ssgovern.capabilities.configuration.environments.keys import KeyValue, keys_of, syntax_of
+from ssgovern.capabilities.configuration.content.marking import Marked, marked
+from ssgovern.capabilities.configuration.environments.keys import (
+    KeyValue,
+    keys_of,
+    path_of,
+    spelling_of,
+    syntax_of,
+)
 from ssgovern.capabilities.configuration.environments.problems import KeyProblem
 from ssgovern.errors import InvalidArgumentError
-
-HIDDEN = "******"
-_CREDENTIAL = re.compile(
-    r"(pass(wor)?d|pwd|secret|token|credentials?|(access|api|private|secret).?key)$"
-)
+from ssgovern.model.passwords import HIDDEN, is_credential, without_passwords
 
 
 class ItemContent(NamedTuple):
@@ -51,6 +55,10 @@ class ItemDifference(NamedTuple):
     is_secret: bool = False
     problem: str = ""
     """Why it is unknown whether keys are missing."""
+    respelled: Sequence[KeyDifference] = ()
+    """Keys that count as one, with each side's spelling. They leave the status `same`."""
+    marks: Sequence[tuple[Marked, Marked]] = ()
+    """The two values of each of `changed`, with their differences marked."""
 
     @property
     def rank(self) -> int:
@@ -59,6 +67,7 @@ class ItemDifference(NamedTuple):
             self.status == "missing" or self.missing,
             self.problem,
             self.status == "extra" or self.extra,
+            self.status != "same",
         )
         return next((rank for rank, applies in enumerate(ranks) if applies), len(ranks))
 
@@ -89,7 +98,11 @@ def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDif
         old, new = (each.content.replace(b"\r\n", b"\n") for each in (target, source))
         if old.rstrip(b"\n") == new.rstrip(b"\n"):
             return result._replace(status="same", problem="")
-        return result if is_secret else result._replace(lines=shown_difference(old, new))
+        return (
+            result
+            if is_secret
+            else result._replace(lines=shown_difference(old, new, without_passwords))
+        )
 
     def row(own: KeyValue | None, other: KeyValue | None) -> KeyDifference:
         values = (each and (HIDDEN if is_secret else _shown(each)) for each in (own, other))
@@ -97,20 +110,38 @@ def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDif
 
     missing = [row(each, None) for id_, each in ours.items() if id_ not in theirs]
     extra = [row(None, each) for id_, each in theirs.items() if id_ not in ours]
-    both = ((each, theirs[id_]) for id_, each in ours.items() if id_ in theirs)
+    both = [(each, theirs[id_]) for id_, each in ours.items() if id_ in theirs]
     changed = [row(own, other) for own, other in both if own.meaning != other.meaning]
     status: Literal["different", "same"] = "different" if missing or extra or changed else "same"
-    return result._replace(status=status, missing=missing, extra=extra, changed=changed)
+    return result._replace(
+        status=status,
+        missing=missing,
+        extra=extra,
+        changed=changed,
+        respelled=[*filter(None, starmap(_respelled, both))],
+        marks=[marked(each.source or "", each.target or "") for each in changed],
+    )
+
+
+def _respelled(own: KeyValue, other: KeyValue) -> KeyDifference | None:
+    """Spring binds both spellings to one field, but keeps them apart as the keys of a map."""
+    theirs = {path_of(flat): flat for flat, _ in ((other.key, ""), *other.entries)}
+    for flat, _ in ((own.key, ""), *own.entries):
+        if spelling_of(flat) != spelling_of(spelled := theirs.get(path_of(flat), flat)):
+            return KeyDifference(*map(_encodable, (own.label, flat, spelled)))
+    return None
 
 
 def _shown(key: KeyValue) -> str:
-    """Return a value for display. Pipelines keep their logs, so passwords are always hidden."""
+    """Return a value for display."""
     owner = key.key
     lines = []
     for flat, value in key.entries:
-        is_hidden = value and any(_CREDENTIAL.search(each.lower()) for each in (flat, owner))
+        is_hidden = value and (is_credential(flat) or is_credential(owner))
         inner = flat.removeprefix(owner)
-        lines.append((f"{inner}: " if inner else "") + (HIDDEN if is_hidden else value))
+        lines.append(
+            (f"{inner}: " if inner else "") + (HIDDEN if is_hidden else without_passwords(value))
+        )
     return _encodable("\n".join(lines))
 
 

@@ -58,6 +58,11 @@ def elements(key: str) -> list[str]:
     return _ELEMENT.findall(key)
 
 
+def spelling_of(key: str) -> list[str]:
+    """Return a flat key's parts as they are spelled, without the syntax between them."""
+    return [each.removeprefix("[").removesuffix("]") for each in elements(key)]
+
+
 @lru_cache(maxsize=4096)
 def path_of(key: str) -> tuple[str, ...]:
     """Return what all spellings of a flat key have in common. Brackets keep a part as it is."""
@@ -68,7 +73,7 @@ def keys_of(syntax: str, content: bytes) -> Keys | None:
     """Return an item's keys; None if its top level is no mapping. Raises InvalidArgumentError."""
     keys: Keys = {}
     for document in spring_documents(f".{syntax}", content):
-        profile, grouped = ",".join(document.condition), _grouped(document.properties)
+        profile, grouped = document.scope, _grouped(document.properties)
         if syntax != "properties" and [*grouped] == ["document"]:
             return None
         spellings: dict[tuple[str, ...], list[str]] = {}

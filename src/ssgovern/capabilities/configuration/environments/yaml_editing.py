@@ -39,9 +39,7 @@ class _YamlText:
         self._tokens = [(start, end) for start, end in spans if start < end]
         roots = (e for e in yaml.compose_all(parsed, _LOADER) if not e.tag.endswith(":null"))
         documents = spring_documents(f".{syntax}", text.encode())
-        self.documents = [
-            (",".join(e.condition), root) for e, root in zip(documents, roots, strict=False)
-        ]
+        self.documents = [(e.scope, root) for e, root in zip(documents, roots, strict=False)]
 
     def roots(self, profile: str) -> list[yaml.MappingNode]:
         """Return the documents for a profile."""

@@ -11,12 +11,14 @@ import heapq
 import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.errors import (
     DeadlineExceededError,
     InvalidArgumentError,
     Retry,
+    UnsupportedTypeError,
 )
 from ssgovern.model import NodeId
 from ssgovern.sdk.client.connecting.session import ClientSession
@@ -47,6 +49,20 @@ class AuditPage:
     entries: tuple[native_pb2.AuditEntry, ...]
     next_after: str = ""
     failed: tuple[tuple[int, str], ...] = ()
+    stopped_at_ms: int = 0
+    """If a node ran out of time, entries from before this time may be missing."""
+
+
+class AuditFilter(NamedTuple):
+    """What the entries must be about; see `AuditRequest`. An empty field selects all."""
+
+    namespace: str = ""
+    item: str = ""
+    service: str = ""
+    outcome: str = ""
+
+
+ANY_ENTRY = AuditFilter()
 
 
 async def audit_page(
@@ -56,6 +72,8 @@ async def audit_page(
     after: str = "",
     before_ms: int = 0,
     bookkeeping: bool = False,
+    about: AuditFilter = ANY_ENTRY,
+    with_files: bool = True,
     limit: int,
     deadline: float,
 ) -> AuditPage:
@@ -68,7 +86,7 @@ async def audit_page(
         raise InvalidArgumentError(
             f"limit {limit}: allowed are 1 to {limits.AUDIT_PAGE_MAX}", field="limit"
         )
-    places = _places(after)
+    places, stops = _places(after), [0]
 
     async def ask(node: NodeId) -> Sequence[native_pb2.AuditEntry]:
         request = native_pb2.AuditRequest(
@@ -77,15 +95,27 @@ async def audit_page(
             who=who,
             before_ms=before_ms,
             bookkeeping=bookkeeping,
+            with_files=with_files,
+            **about._asdict(),
         )
-        answer = await ask_node(
-            session, node, MessageType.AUDIT, request, native_pb2.AuditResponse, deadline
-        )
+        answer = await _ask(session, node, request, deadline)
+        stops.append(answer.stopped_at_ms)
         return answer.entries
 
     by_node, failed = await ask_each(session, ask, deadline)
     entries, reached, is_more = merged(by_node, places, limit)
-    return AuditPage(tuple(entries), _text(reached) if is_more else "", failed)
+    return AuditPage(tuple(entries), _text(reached) if is_more else "", failed, max(stops))
+
+
+async def _ask(
+    session: ClientSession, node: NodeId, request: native_pb2.AuditRequest, deadline: float
+) -> native_pb2.AuditResponse:
+    answer = await ask_node(
+        session, node, MessageType.AUDIT, request, native_pb2.AuditResponse, deadline
+    )
+    if not answer.is_filtered and any(getattr(request, each) for each in AuditFilter._fields):
+        raise UnsupportedTypeError(f"node {node} cannot search its audit log: upgrade it")
+    return answer
 
 
 def merged(
@@ -122,7 +152,15 @@ class AuditTail:
     If a node does not respond, a later call fetches the entries that were missed.
     """
 
-    def __init__(self, session: ClientSession, who: str = "", *, bookkeeping: bool = False) -> None:
+    def __init__(
+        self,
+        session: ClientSession,
+        who: str = "",
+        *,
+        bookkeeping: bool = False,
+        about: AuditFilter = ANY_ENTRY,
+    ) -> None:
+        self._about = about
         self._session = session
         self._who = who
         self._bookkeeping = bookkeeping
@@ -159,13 +197,14 @@ class AuditTail:
     async def _read_new(self, node: NodeId, deadline: float) -> list[native_pb2.AuditEntry]:
         last_number = self._last_numbers.get(node)
         request = native_pb2.AuditRequest(
-            limit=limits.AUDIT_PAGE_MAX, who=self._who, bookkeeping=self._bookkeeping
+            limit=limits.AUDIT_PAGE_MAX,
+            who=self._who,
+            bookkeeping=self._bookkeeping,
+            **self._about._asdict(),
         )
         found: list[native_pb2.AuditEntry] = []
         while True:
-            answer = await ask_node(
-                self._session, node, MessageType.AUDIT, request, native_pb2.AuditResponse, deadline
-            )
+            answer = await _ask(self._session, node, request, deadline)
             fresh = [entry for entry in answer.entries if entry.number > (last_number or 0)]
             found += fresh
             if last_number is None or len(fresh) < limits.AUDIT_PAGE_MAX:

@@ -409,6 +409,9 @@ class AuditPage(Body):
         description="`page_token` of the next page; null: this was the last"
     )
     failed_nodes: list[FailedNode]
+    stopped_at_ms: int | None = Field(
+        description="if a node's search ran out of time: entries before this time may be missing"
+    )
 
 
 class Namespace(Body):

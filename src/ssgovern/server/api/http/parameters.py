@@ -195,6 +195,9 @@ class EventsQuery(Query):
     )
 
 
+AuditText = Annotated[str, Field(max_length=limits.AUDIT_TEXT_CHARS_MAX)]
+
+
 class AuditQuery(Query):
     """Parameters for listing audit entries."""
 
@@ -203,6 +206,14 @@ class AuditQuery(Query):
         max_length=limits.AUDIT_TEXT_CHARS_MAX,
         description="only entries of this user or token, by the exact name; empty: all",
     )
+    about_namespace: AuditText = Field(default="", description="only entries about this namespace")
+    about_item: AuditText = Field(
+        default="", description="only about items whose names contain this"
+    )
+    about_service: AuditText = Field(
+        default="", description="only about this service and its rules"
+    )
+    outcome: AuditText = Field(default="", description="ok, failed, or the name of an error")
     bookkeeping: bool = Field(
         default=False, description="also list the nodes' writes to their own state"
     )

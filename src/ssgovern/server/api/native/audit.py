@@ -12,6 +12,7 @@ audit log.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.core.replication.proposals import Proposal, Waiter
@@ -19,6 +20,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import Outcome
 from ssgovern.server.api.native import replies
 from ssgovern.server.api.native.connection import Handler, NativeConnection
+from ssgovern.server.api.native.health import reply_later
 from ssgovern.server.service.audit import Changed
 from ssgovern.server.service.events import changes_between
 from ssgovern.server.service.guards import Actor, Guard, Permit
@@ -85,8 +87,9 @@ def _audit(
     connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     request = decode(native_pb2.AuditRequest, body)
-    response = connection.host.audit.page(request)
-    connection.reply(MessageType.AUDIT, request_id, response.SerializeToString())
+    reply_later(
+        connection, MessageType.AUDIT, request_id, partial(connection.host.audit.search, request)
+    )
 
 
 _Change = native_pb2.UpdateRequest | native_pb2.DeregisterRequest

@@ -21,7 +21,7 @@ def _health(
     if request.depth:
         host.access.check_everywhere(connection.principal, "admin")
     is_admin = host.access.is_admin(connection.principal)
-    _reply_later(
+    reply_later(
         connection, MessageType.HEALTH, request_id, lambda: host.health.answer(request, is_admin)
     )
 
@@ -30,12 +30,14 @@ def _facts(
     connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
     request, host = decode(health_pb2.HealthRequest, body), connection.host
-    _reply_later(connection, MessageType.NODE_FACTS, request_id, lambda: host.health.facts(request))
+    reply_later(connection, MessageType.NODE_FACTS, request_id, lambda: host.health.facts(request))
 
 
-def _reply_later(
+def reply_later(
     connection: NativeConnection, type_: int, request_id: int, ask: Callable[[], Awaitable[Message]]
 ) -> None:
+    """Answer a request when `ask` returns."""
+
     async def run() -> None:
         try:
             connection.reply(type_, request_id, (await ask()).SerializeToString())

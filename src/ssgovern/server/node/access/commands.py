@@ -13,15 +13,15 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, Protocol
 
 from ssgovern import limits
-from ssgovern.core.controller.access import BCRYPT_HASH, IMPORTED
+from ssgovern.core.controller.access import BCRYPT_HASH, IMPORTED, LOGIN_NOTE
 from ssgovern.errors import InvalidArgumentError, OverloadedError, SsGovernError
 from ssgovern.runtime import Runtime
 from ssgovern.server.node.access.passwords import Passwords
-from ssgovern.server.service.access import new_token
+from ssgovern.server.service.access import Access, new_token
 from ssgovern.server.service.guards import Permit
 from ssgovern.wire.codec import error_to_wire
 from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb import native_pb2
+from ssgovern.wire.pb import access_pb2, native_pb2
 
 Decide = Callable[[native_pb2.AccessRequest], Awaitable[str]]
 """Validates and commits a change; returns a description of it."""
@@ -123,6 +123,18 @@ class AccessCommands:
             name=user, password=password, if_password_hash=old_hash
         )
         await self.ask(native_pb2.AccessRequest(user=change))
+
+    async def issue_login_token(self, access: Access, owner: str, until_ms: int) -> str:
+        """Make a token for `ss-govern login`. A user's oldest ones end, so none fills the table."""
+        now_ms, tokens = self._runtime.wall_ms(), access.state.tokens.values()
+        own = [
+            e for e in tokens if (e.owner, e.note) == (owner, LOGIN_NOTE) and not e.is_over(now_ms)
+        ]
+        own.sort(key=lambda each: -each.created_at_ms)
+        for each in own[limits.HTTP_LOGINS_PER_USER_MAX - 1 :]:
+            await self.ask(native_pb2.AccessRequest(revoke_token=each.id))
+        token = access_pb2.AccessToken(owner=owner, note=LOGIN_NOTE, expires_at_ms=until_ms)
+        return (await self.ask(native_pb2.AccessRequest(token=token))).token
 
     async def commit(self, request: native_pb2.AccessRequest) -> str:
         """Commit a change that this node has made itself, hashes included; return its summary."""

@@ -15,7 +15,7 @@ from ssgovern.server.node.access.commands import AccessCommands
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.values import roles_by_group
 from ssgovern.transport.tls_context import dialling_context
-from ssgovern.wire.pb import access_pb2, native_pb2
+from ssgovern.wire.pb import native_pb2
 
 log = logging.getLogger("ssgovern.node")
 
@@ -39,10 +39,6 @@ def offer_sign_on(
             change.create, change.password_hash = True, user.password_hash
         await commands.commit(native_pb2.AccessRequest(user=change, time_ms=runtime.wall_ms()))
 
-    async def issue_token(owner: str, until_ms: int) -> str:
-        token = access_pb2.AccessToken(owner=owner, note="ss-govern login", expires_at_ms=until_ms)
-        return (await commands.ask(native_pb2.AccessRequest(token=token))).token
-
     scopes = " ".join(dict.fromkeys(["openid", *sso.scopes.replace(",", " ").split()]))
     provider = Provider(
         sso.issuer,
@@ -56,7 +52,5 @@ def offer_sign_on(
     roles = roles_by_group(sso.roles)
     if warning := open_to_everyone(sso.issuer, roles):
         log.warning(warning)
-    flow = SignOn(
-        gate, provider, runtime, sso.name_claim, sso.groups_claim, roles, store, issue_token
-    )
+    flow = SignOn(gate, provider, runtime, sso.name_claim, sso.groups_claim, roles, store)
     gate.sign_on, gate.sign_on_url = flow.serve, console + SIGN_ON_PATH

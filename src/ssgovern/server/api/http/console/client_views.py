@@ -5,8 +5,8 @@ Only renders; the caller fetches the data.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Mapping
+from functools import partial
 from typing import NamedTuple
 
 from ssgovern import limits
@@ -14,10 +14,11 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition
 from ssgovern.sdk.client.operating.access import TokenUses
 from ssgovern.sdk.client.operating.audit import AuditPage
+from ssgovern.sdk.client.operating.audit_wording import LINE, changes_in_words
 from ssgovern.sdk.client.operating.observed import SessionPage
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.server.api.http.console.audit_text import describe
-from ssgovern.server.api.http.console.event_views import EventSelection, changes_of
+from ssgovern.server.api.http.console.event_views import EventSelection, shown_value
 from ssgovern.server.api.http.console.rendering import Renderer, View, add_list, dom_id, span
 from ssgovern.server.api.http.console.texts import TEXTS
 from ssgovern.server.service.roles import BUILT_IN
@@ -29,8 +30,6 @@ _BEHIND_S = 2.5
 Subscribers report their position with heartbeats, so a lag of a second or two is normal.
 """
 # --- sessions -----------------------------------------------------------------------------
-
-_LINE = re.compile("line ([0-9]+)")
 
 
 def sessions(renderer: Renderer, page: SessionPage | SsGovernError, names: dict[int, str]) -> View:
@@ -116,15 +115,15 @@ def audit(
     wanted: EventSelection,
     after: str,
 ) -> View:
-    """Build one page of the audit log, optionally filtered by caller and time."""
+    """Build one page of the audit log, with the entries that `wanted` selects."""
     view = View()
     fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     page = AuditPage(()) if isinstance(found, SsGovernError) else found
     missing = ", ".join(names.get(node, str(node)) for node, _ in page.failed)
     view.pieces["audit-pager"] = renderer.piece(
-        "audit_pager", wanted, after, page.next_after, missing
+        "audit_pager", wanted, after, page.next_after, missing, page.stopped_at_ms
     )
-    view.pieces["audit-empty"] = renderer.piece("emptiness", "audit", not page.entries, fault)
+    view.pieces["audit-empty"] = renderer.piece("audit_empty", wanted, not page.entries, fault)
     add_list(
         view,
         "audit",
@@ -137,7 +136,9 @@ def audit(
                     describe(renderer, each),
                     _outcome(renderer, each.outcome),
                     names.get(each.node_id, str(each.node_id)),
-                    changes_of(renderer, (e for e in each.changes if not _LINE.fullmatch(e.name))),
+                    changes_in_words(
+                        each, renderer.language, renderer.field, partial(shown_value, renderer)
+                    ),
                     _diff(each.changes),
                 ),
             )
@@ -151,7 +152,7 @@ def _diff(changes: Iterable[native_pb2.AuditField]) -> list[tuple[str, str, str]
     """Return the changed lines of a text as (HTML element, line number, text)."""
     found = []
     for each in changes:
-        if line := _LINE.fullmatch(each.name):
+        if line := LINE.fullmatch(each.name):
             found += [("del", line[1], each.before)] * bool(each.before)
             found += [("ins", line[1], each.after)] * bool(each.after)
     return found

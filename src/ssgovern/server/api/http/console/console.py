@@ -479,9 +479,14 @@ class Console:
         self._check_everywhere(call, "admin")
         wanted, after = event_views.EventSelection.of(call.query), call.query.get("after", "")
         before_ms = max(wanted.only.before_ms, 0)
-        found = await call.queries.audit(wanted.q, after, before_ms, bookkeeping=wanted.bookkeeping)
+        found = await call.queries.audit(
+            wanted.q.strip(), after, before_ms, bookkeeping=wanted.bookkeeping, about=wanted.about
+        )
         names = views.node_names(self._summary)
-        return client_views.audit(call.renderer, found, names, wanted, after)
+        view = client_views.audit(call.renderer, found, names, wanted, after)
+        listed = [*await self._site.namespaces.listed(call), wanted.about.namespace]
+        view.pieces["audit-namespace"] = call.renderer.piece("audit_namespace", listed, wanted)
+        return view
 
     def _of_audit(self, call: ConsoleCall) -> dict[str, object]:
         return {"filters": event_views.EventSelection.of(call.query)}

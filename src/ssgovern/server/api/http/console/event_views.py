@@ -16,6 +16,7 @@ from urllib.parse import urlencode
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.sdk.client.operating.audit import ANY_ENTRY, AuditFilter
 from ssgovern.sdk.client.operating.observed import (
     ClusterFact,
     Event,
@@ -94,6 +95,8 @@ class EventSelection(NamedTuple):
     more: bool = False
     bookkeeping: bool = False
     """Whether the audit also lists the nodes' writes to their own state."""
+    about: AuditFilter = ANY_ENTRY
+    """The audit's own filters. Their parameters begin with `of_`."""
 
     @classmethod
     def of(cls, query: Mapping[str, str]) -> EventSelection:
@@ -113,6 +116,12 @@ class EventSelection(NamedTuple):
             int(zone) if zone.removeprefix("-").isdecimal() and len(zone) <= 5 else 0,
             query.get("more") == "1",
             query.get("bookkeeping") == "1",
+            AuditFilter(
+                *(
+                    query.get(f"of_{each}", "").strip()[: limits.NAME_CHARS_MAX]
+                    for each in AuditFilter._fields
+                )
+            ),
         )
 
     @property
@@ -123,6 +132,7 @@ class EventSelection(NamedTuple):
     def query(self, **other: object) -> str:
         """Return the filter as a query string; `other` overrides individual parameters."""
         parameters = {
+            **{f"of_{name}": value for name, value in self.about._asdict().items()},
             "ns": self.ns,
             "q": self.q,
             "kind": self.kind,
@@ -301,13 +311,14 @@ class _Change(Protocol):
 def changes_of(renderer: Renderer, changes: Iterable[_Change]) -> str:
     """Return each field with its value before and after."""
     return "; ".join(
-        f"{renderer.field(each.name)}: {_value(renderer, each.name, each.before)}"
-        f" → {_value(renderer, each.name, each.after)}"
+        f"{renderer.field(each.name)}: {shown_value(renderer, each.name, each.before)}"
+        f" → {shown_value(renderer, each.name, each.after)}"
         for each in changes
     )
 
 
-def _value(renderer: Renderer, name: str, value: str) -> str:
+def shown_value(renderer: Renderer, name: str, value: str) -> str:
+    """Return a changed field's value in the reader's words."""
     if name in ("enabled", "healthy", "ephemeral") and value in ("yes", "no"):
         return renderer.say(value)
     # Only these hold ids. Any other value is a user's own text.

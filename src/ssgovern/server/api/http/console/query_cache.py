@@ -20,7 +20,7 @@ from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.client.operating.access import TokenUses, merged_uses
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
-from ssgovern.sdk.client.operating.audit import AuditPage
+from ssgovern.sdk.client.operating.audit import ANY_ENTRY, AuditFilter, AuditPage
 from ssgovern.sdk.client.operating.observed import EventFilter, EventPage, SessionPage
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.server.api.cluster_client import ClusterClient
@@ -169,16 +169,24 @@ class QueryCache:
         return await self.fetch(("subscribers", key), ask)
 
     async def audit(
-        self, who: str, after: str, before_ms: int, *, bookkeeping: bool = False
+        self,
+        who: str,
+        after: str,
+        before_ms: int,
+        *,
+        bookkeeping: bool = False,
+        about: AuditFilter = ANY_ENTRY,
     ) -> AuditPage | SsGovernError:
         """Return a page of the audit, the newest entries first."""
 
         async def ask() -> AuditPage:
             return await self.cluster_client.audit(
-                who, after, limits.CONSOLE_ROWS_MAX, before_ms, bookkeeping=bookkeeping
+                who, after, limits.CONSOLE_ROWS_MAX, before_ms, bookkeeping=bookkeeping, about=about
             )
 
-        return await self.fetch(("audit", who, after, before_ms, bookkeeping), ask)
+        return await self.fetch(
+            ("audit", who, after, before_ms, bookkeeping, about), ask, rests=True
+        )
 
     async def access(self) -> native_pb2.AccessResponse | SsGovernError:
         """Return users, tokens and roles."""

@@ -11,6 +11,7 @@ from collections.abc import AsyncGenerator
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.sdk.client.operating.audit import AuditFilter
 from ssgovern.sdk.client.operating.observed import Event, SessionStatus
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer, Stream
@@ -158,14 +159,16 @@ async def audit(context: ApiContext, request: ApiRequest) -> Answer:
     """Return a page of the audit entries of all nodes."""
     query = request.query
     assert isinstance(query, parameters.AuditQuery), "the operation declares this type"
+    about = AuditFilter(query.about_namespace, query.about_item, query.about_service, query.outcome)
     page = await context.backend.cluster_client.audit(
-        query.who, query.page_token, query.page_size, bookkeeping=query.bookkeeping
+        query.who, query.page_token, query.page_size, bookkeeping=query.bookkeeping, about=about
     )
     return Answer(
         bodies.AuditPage(
             entries=[_entry(each) for each in page.entries],
             next_page_token=page.next_after or None,
             failed_nodes=_failed(page.failed),
+            stopped_at_ms=page.stopped_at_ms or None,
         )
     )
 

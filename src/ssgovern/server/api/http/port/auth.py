@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import hashlib
 import hmac
+import json
 import re
 from collections import OrderedDict
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -64,6 +65,8 @@ from ssgovern.server.service.guards import Actor, Permit
 
 LOGIN_PATH, LOGOUT_PATH = "/login", "/logout"
 SIGN_ON_PATH = f"{LOGIN_PATH}/sso"
+COMMAND = re.compile(r"([0-9]{1,5})-([0-9a-f]{32})")
+"""The port on which `ss-govern login` listens, or 0, and the key that it expects."""
 CSRF_HEADER = "x-csrf-token"
 _COOKIE = "ssgovern-session"
 _SECRET_BYTES = 32
@@ -143,6 +146,8 @@ class Gate:
         self.sign_on_url = ""
         self.set_password: Callable[[str, str, str], Awaitable[object]] | None = None
         """Stores a user's new password; takes the name, the password and the old hash."""
+        self.issue_token: Callable[[str, int], Awaitable[str]] | None = None
+        """Makes a token for `ss-govern login`; takes the owner and the expiry."""
 
     def _notify(self) -> None:
         for listener in self.listeners:
@@ -289,6 +294,8 @@ class Gate:
     ) -> Reply:
         """Handle a request for the log-in or log-out path. Raises if it is invalid."""
         if path.startswith(SIGN_ON_PATH) and method == "GET":
+            if self.sign_on is None and (command := _command_in(query)):
+                return self.form(200, "", "/", command)
             if self.sign_on is None:
                 return self.form(404, "Single sign-on is not set up / 未配置单点登录", "/")
             return await self.sign_on(path, headers, origin, query)
@@ -297,11 +304,13 @@ class Gate:
         if path == LOGIN_PATH and method in ("GET", "HEAD"):
             return self.form(200, "", page_wanted(query))
         if path == LOGIN_PATH and method == "POST":
-            return await self._log_in(headers, origin, receive, page_wanted(query))
+            return await self._log_in(
+                headers, origin, receive, page_wanted(query), _command_in(query)
+            )
         raise InvalidArgumentError(f"{method} is not allowed for {path}", field="method")
 
     async def _log_in(
-        self, headers: Mapping[str, str], origin: str, receive: Receive, page: str
+        self, headers: Mapping[str, str], origin: str, receive: Receive, page: str, command: str
     ) -> Reply:
         form = await _form(receive)
         user, password = form.get("user", ""), form.get("password", "")
@@ -313,14 +322,41 @@ class Gate:
                 raise
             self.note_log_in(user, origin, error)
             message = f"{error.message} / {fault('zh', error)}"
-            return self.form(STATUSES[error.code], message, page)
+            return self.form(STATUSES[error.code], message, page, command)
         if self.access.needs_new_password(user, password):
+            if command and "text/html" not in headers.get("accept", ""):
+                raise UnauthenticatedError("your password is too weak: change it in the console")
             return await self._replace_password(user, hashed, form.get("new", ""), origin, page)
         self.note_log_in(user, origin)
+        if command:
+            is_browser = "text/html" in headers.get("accept", "")
+            return await self.hand_over(user, origin, command, is_browser=is_browser)
         cookie = self.begin_log_in(user, hashed)
         return Reply(
             303, {"location": page, "set-cookie": cookie, "cache-control": "no-store"}, b""
         )
+
+    async def hand_over(
+        self, name: str, origin: str, command: str, *, is_browser: bool = True
+    ) -> Reply:
+        """Give `ss-govern login` a token: directly, by a form to its port, or for pasting."""
+        assert self.issue_token is not None, "a node sets it before it serves"
+        token = await self.issue_token(name, self._wall_ms() + limits.HTTP_LOGIN_MS)
+        self.note_sign_on(name, origin, "create_token", [("id", "", token.split("_")[1])])
+        port, _, key = command.partition("-")
+        if not is_browser:
+            headers = {"content-type": "application/json", "cache-control": "no-store"}
+            return Reply(200, headers, json.dumps({"token": token}).encode())
+        if not int(port):
+            ask = "Paste this into your own terminal / 请粘贴到你自己的终端"
+            return self.page(200, f'<label>{ask} <input readonly value="{token}"></label>')
+        target = f"http://127.0.0.1:{int(port)}"
+        form = (
+            f'<form method="post" action="{target}/{key}"><p>{escape(name)}</p>'
+            f'<input type="hidden" name="token" value="{token}">'
+            '<button class="primary">Log in the command line / 登录命令行</button></form>'
+        )
+        return self.page(200, form, form_target=target)
 
     async def _replace_password(
         self, user: str, hashed: str, new: str, origin: str, page: str
@@ -419,11 +455,12 @@ class Gate:
     ) -> Reply:
         """Return the bilingual log-in form. A successful log-in redirects to `page`.
 
-        With `command`, a sign-on hands a token to the waiting `ss-govern login` instead. The user
+        With `command`, a log-in hands a token to the waiting `ss-govern login` instead. The user
         `renewing` is also asked for a new password.
         """
         alert = f'<p class="fault" role="alert">{escape(fault)}</p>' if fault else ""
         wanted = {"command": command} if command else {"next": page}
+        action = f"{LOGIN_PATH}?{urlencode(wanted)}" if command else _log_in_to(page)
         link = escape(f"{self.sign_on_url}?{urlencode(wanted)}")
         sign_on = f'<p><a class="button" href="{link}">Single sign-on / 单点登录</a></p>'
         new = (
@@ -433,7 +470,7 @@ class Gate:
         return self.page(
             status,
             f"{alert}{sign_on if self.sign_on else ''}"
-            f'<form method="post" action="{escape(_log_in_to(page))}"><label>User / 用户 '
+            f'<form method="post" action="{escape(action)}"><label>User / 用户 '
             f'<input type="text" name="user" value="{escape(renewing)}" autocomplete="username" '
             "required autofocus></label>"
             '<label>Password / 密码 <input name="password" type="password" '
@@ -493,6 +530,12 @@ def page_wanted(query: bytes) -> str:
         return "/"
     is_ours = _OWN_PATH.fullmatch(page) and not page.startswith((LOGIN_PATH, LOGOUT_PATH))
     return page if is_ours else "/"
+
+
+def _command_in(query: bytes) -> str:
+    """Return the parameter `command` of a link from `ss-govern login`, if it is complete."""
+    command = query.decode("latin-1").removeprefix("command=")
+    return command if query.startswith(b"command=") and COMMAND.fullmatch(command) else ""
 
 
 def _is_renewal(path: str) -> bool:

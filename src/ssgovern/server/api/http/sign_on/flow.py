@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import hmac
 import logging
-import re
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass
 from html import escape
@@ -24,7 +23,7 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.runtime import Runtime
-from ssgovern.server.api.http.port.auth import SIGN_ON_PATH, Gate, Reply, page_wanted
+from ssgovern.server.api.http.port.auth import COMMAND, SIGN_ON_PATH, Gate, Reply, page_wanted
 from ssgovern.server.api.http.problems import STATUSES
 from ssgovern.server.api.http.request import cookie_in
 from ssgovern.server.api.http.sign_on import people
@@ -34,8 +33,6 @@ from ssgovern.server.service.roles import role_named
 log = logging.getLogger("ssgovern.http")
 
 CALLBACK_PATH = f"{SIGN_ON_PATH}/callback"
-_COMMAND = re.compile(r"([0-9]{1,5})-([0-9a-f]{32})")
-"""The port on which `ss-govern login` listens, or 0, and the key that it expects."""
 _POLL_S = 0.05
 _COOKIE_BYTES_MAX = 2048
 """Browsers drop a cookie of over 4 KiB, and nginx rejects 8 KiB of them."""
@@ -52,8 +49,6 @@ class SignOn:
     groups_claim: str
     roles_by_group: Sequence[tuple[str, str]]
     store: Callable[[User], Awaitable[None]]
-    issue_token: Callable[[str, int], Awaitable[str]]
-    """Called with the owner and the expiry."""
 
     async def serve(
         self, path: str, headers: Mapping[str, str], origin: str, query: bytes
@@ -73,13 +68,13 @@ class SignOn:
             self.gate.note_log_in("", origin, error)
             message = f"Single sign-on failed / 单点登录失败: {error.message}"
             command = wanted.get("command", "")
-            command = command if _COMMAND.fullmatch(command) else ""
+            command = command if COMMAND.fullmatch(command) else ""
             return self.gate.form(STATUSES[error.code], message, _page(wanted), command)
 
     async def _begin(self, wanted: dict[str, str]) -> Reply:
         seed = self.runtime.random_bytes(32).hex()
         command = wanted.get("command", "")
-        if command and not _COMMAND.fullmatch(command):
+        if command and not COMMAND.fullmatch(command):
             raise InvalidArgumentError("the link is incomplete: copy all of it")
         secrets = _secrets(seed)
         kept = urlencode({"seed": seed, "next": _page(wanted), "command": command})
@@ -103,8 +98,8 @@ class SignOn:
         claims = await self.provider.claims(answer["code"], secrets, self._has_all)
         user = await self._admit(claims, origin)
         self.gate.note_log_in(user.name, origin)
-        if command := _COMMAND.fullmatch(wanted.get("command", "")):
-            return await self._hand_over(user.name, origin, int(command[1]), command[2])
+        if COMMAND.fullmatch(command := wanted.get("command", "")):
+            return await self.gate.hand_over(user.name, origin, command)
         # A redirect would count as coming from the provider's site, and lack the strict cookie.
         page = escape(_page(wanted))
         reply = self.gate.page(
@@ -143,21 +138,6 @@ class SignOn:
         if not user.roles:
             raise people.without_role(user.name, groups, self.groups_claim)
         return user
-
-    async def _hand_over(self, name: str, origin: str, port: int, key: str) -> Reply:
-        """Give `ss-govern login` a token: by a form to its port, or for the person to paste."""
-        token = await self.issue_token(name, self.runtime.wall_ms() + limits.HTTP_LOGIN_MS)
-        self.gate.note_sign_on(name, origin, "create_token", [("id", "", token.split("_")[1])])
-        if not port:
-            ask = "Paste this into your own terminal / 请粘贴到你自己的终端"
-            return self.gate.page(200, f'<label>{ask} <input readonly value="{token}"></label>')
-        target = f"http://127.0.0.1:{port}"
-        form = (
-            f'<form method="post" action="{target}/{key}"><p>{escape(name)}</p>'
-            f'<input type="hidden" name="token" value="{token}">'
-            '<button class="primary">Log in the command line / 登录命令行</button></form>'
-        )
-        return self.gate.page(200, form, form_target=target)
 
     def _cookie_name(self, state: str) -> str:
         # One cookie for each sign-on, because several tabs may begin one at the same time.

@@ -1,0 +1,61 @@
+"""Puts the changed fields of an audit entry into words, for the command and the console. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+
+from ssgovern.bilingual import SEMICOLON, Language, Text
+from ssgovern.wire.pb import native_pb2
+
+LINE = re.compile(r"line (\d+)")
+"""The name of a field that is a changed line of an item."""
+
+
+def changes_in_words(
+    entry: native_pb2.AuditEntry,
+    language: Language,
+    label: Callable[[str], str] = str,
+    value: Callable[[str, str], str] = lambda _name, text: text,
+) -> str:
+    """Describe all fields but lines. `label` and `value` may translate their names and values."""
+    phrases = []
+    for each in entry.changes:
+        if LINE.fullmatch(each.name) or not (each.before or each.after):
+            continue
+        text = _of_item(each) if entry.operation.startswith("config.") else None
+        name, before, after = (
+            label(each.name),
+            *(value(each.name, e) for e in (each.before, each.after)),
+        )
+        if text is None and each.before and each.after:
+            text = Text(
+                f"{name} changed from {before} to {after}", f"{name}由 {before} 改为 {after}"
+            )
+        elif text is None and each.after:
+            text = Text(f"{name} set to {after}", f"{name}设为 {after}")
+        elif text is None:
+            text = Text(f"{name} removed (it was {before})", f"{name}已移除（原为 {before}）")
+        phrases.append(text.of(language))
+    return SEMICOLON.of(language).join(phrases)
+
+
+def _of_item(change: native_pb2.AuditField) -> Text | None:
+    before, after = change.before, change.after
+    match change.name:
+        case "version" if after != "0":
+            return Text(f"it is now at version {after}", f"现为版本 {after}")
+        case "version" if before:
+            return Text(f"based on version {before}", f"基于版本 {before}")
+        case "version":
+            return Text("a new item", "新配置项")
+        case "proposal":
+            return Text(f"proposal {before}", f"变更申请 {before}")
+        case "comment":
+            return Text(f"reason: {after}", f"原因：{after}")
+        case "content":
+            return Text("its secret content changed", "密文内容已更改")
+        case "more lines":
+            return Text("further lines changed", "还有更多行被更改")
+        case _:
+            return None
