@@ -96,7 +96,7 @@
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
-      <artifactId>spring-boot-actuator</artifactId>
+      <artifactId>spring-boot-actuator-autoconfigure</artifactId>
       <scope>provided</scope>
     </dependency>
     <dependency>
@@ -224,6 +224,7 @@
             <exclude>org.springframework.retry:spring-retry</exclude>
             <!-- They are optional, and tests/compat runs the real ones. -->
             <exclude>org.springframework.boot:spring-boot-actuator</exclude>
+            <exclude>org.springframework.boot:spring-boot-actuator-autoconfigure</exclude>
             <exclude>org.apache.dubbo:dubbo</exclude>
             <exclude>io.micrometer:micrometer-tracing</exclude>
           </classpathDependencyExcludes>
@@ -232,6 +233,12 @@
       <plugin>
         <artifactId>maven-jar-plugin</artifactId>
         <version>3.4.2</version>
+        <configuration>
+          <excludes>
+            <!-- A declaration of Boot 4 that only the compiler needs. -->
+            <exclude>org/**</exclude>
+          </excludes>
+        </configuration>
       </plugin>
       <plugin>
         <artifactId>maven-install-plugin</artifactId>

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import threading
+import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from email.message import Message
@@ -44,6 +45,19 @@ class ScriptedService:
         if step == "hang":
             with suppress(ConnectionError):
                 request.rfile.read(1)  # until the caller closes the connection
+        elif step == "later":
+            request.send_response(429)
+            request.send_header("Retry-After", "600")
+            request.send_header("Connection", "close")
+            request.end_headers()
+        elif step == "drip":
+            request.send_response(200)
+            request.send_header("Content-Length", "20")
+            request.send_header("Connection", "close")
+            request.end_headers()
+            for _ in range(20):
+                request.wfile.write(b".")
+                time.sleep(0.1)
         elif step != "reset":
             request.send_response(int(step))
             request.send_header("Content-Length", str(len(step)))

@@ -136,8 +136,10 @@ def a_cancelled_call_frees_its_place(stage: Stage, program: Program) -> None:
 
 
 def factories_time_out(stage: Stage, program: Program, clients: list[str]) -> None:
-    stage.publish("flaky.call", "match: {path: /hang}, timeout: 1s", "attempt-timeout: 3s")
+    """Regression: with the JDK's client, the timeout also cut a body that was arriving."""
+    stage.publish("flaky.call", "match: {path: [/hang, /drip]}, timeout: 1s", "attempt-timeout: 3s")
     for client in clients:
+        assert stage.call(program, f"/tried/{client}/drip") == (200, "." * 20, 1), client
         assert stage.call(program, f"/tried/{client}/hang-200") == (200, "200", 2), client
         _, text, received = stage.call(program, f"/tried/{client}/hang")
         assert ("ResourceAccessException" in text, received) == (True, 1), text

@@ -299,6 +299,7 @@ def test_a_start_names_what_is_missing(shop: Shop) -> None:
     shop.grant("--uses config")
     said = shop.fails("boot3", "ssgovern:cart.yaml")
     assert f"{shop.namespace}: ssgovern:cart.yaml does not exist" in said
+    assert "Action:" in said
     assert "config-read" in shop.fails("boot3", "optional:ssgovern:other.yaml")
     for name in ("cart.yaml", "cart-prod.yaml"):
         shop.publish(name, "cart.title: basket", "")

@@ -181,11 +181,3 @@ def test_feign_falls_back_with_resilience4j(running: Running, release: str) -> N
         # Its limit of 1 s would end a first call on a busy machine.
         patient = "resilience4j.timelimiter.configs.default.timeout-duration=60s"
         _check_feign(running.shop(release, _FULL, patient, resilience4j=True), running.flaky)
-
-
-def test_an_annotation_without_the_mode_is_reported(running: Running) -> None:
-    """In the basic mode the method runs unguarded, and the log says so."""
-    with running.spring.programs_of_a_test():
-        shop = running.shop("boot3")
-        assert "Users.findUser has no effect: it needs ssgovern.mode=full" in shop.program.said()
-        assert shop.get("plain/ann", "bean").text == "ann"

@@ -24,6 +24,7 @@ import io.ssgovern.spring.sentinel.SentinelConfiguration;
 import io.ssgovern.spring.servers.ServerConfiguration;
 import io.ssgovern.spring.settings.Settings;
 import io.ssgovern.spring.settings.SpringDefaults;
+import io.ssgovern.spring.settings.StartupException;
 import io.ssgovern.spring.settings.StartupSettings;
 import io.ssgovern.spring.threads.AsyncLanes;
 import io.ssgovern.spring.threads.BreakerLanes;
@@ -115,9 +116,9 @@ public class SsGovernAutoConfiguration {
         new ArrayList<>(Arrays.asList(servers, settings.namespace(), settings.group(), service));
     if (Settings.isFull(environment)) {
       if (!Settings.isOn(environment, Settings.TIMEOUTS_AND_RETRIES)) {
-        throw new IllegalStateException(
-            "ssgovern.mode=full includes time-outs and retries: remove"
-                + " ssgovern.timeouts-and-retries=false");
+        throw new StartupException(
+            "ssgovern.mode=full contradicts ssgovern.timeouts-and-retries=false",
+            "Remove that setting, or use the mode basic.");
       }
       // The nodes send other rules in this mode.
       scope.add("full");

@@ -11,7 +11,7 @@
  *   <li>Support: internals, settings, threads.
  *   <li>Spring Cloud's services: nodes, balancer, tracing, registry.
  *   <li>Hooks: clients, servers, gateways, dubbo, methods, messages, sentinel, reporting, config.
- *   <li>The application's start: startup, and the entry points in this package.
+ *   <li>The application's view: actuator, startup, and the entry points in this package.
  * </ol>
  */
 package io.ssgovern.spring;

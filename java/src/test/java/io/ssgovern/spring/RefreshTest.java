@@ -67,11 +67,12 @@ class RefreshTest {
   @Test
   void connectionPoolIsLeftAloneByNameBecauseLibrariesWrapIt() {
     try (GenericApplicationContext context = new GenericApplicationContext()) {
-      context.registerBean("dataSource", Pool.class);
+      Pool wrapped = new Pool() {};
+      context.registerBean("dataSource", Pool.class, () -> wrapped);
       context.addBeanFactoryPostProcessor(new SpringDefaults(Pool.class.getName()));
       context.refresh();
       assertEquals(
-          Pool.class.getName() + ",dataSource",
+          Pool.class.getName() + ",dataSource," + wrapped.getClass().getName(),
           context.getEnvironment().getProperty("spring.cloud.refresh.never-refreshable"));
     }
   }

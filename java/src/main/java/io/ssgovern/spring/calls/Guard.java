@@ -80,6 +80,35 @@ public final class Guard {
     long reportedRefused;
   }
 
+  /** A live, read-only view of a limit or breaker. Its counts are those since the process began. */
+  public final class RuleView {
+    public final String id;
+    public final boolean isBreaker;
+
+    private RuleView(String id, boolean isBreaker) {
+      this.id = id;
+      this.isBreaker = isBreaker;
+    }
+
+    public long passed() {
+      return tally(id).passed.sum();
+    }
+
+    public long refused() {
+      return tally(id).refused.sum();
+    }
+
+    /**
+     * Returns the instances or methods whose circuits are open. "" stands for the whole service.
+     */
+    public List<String> openCircuits() {
+      return breakers.values().stream()
+          .filter(each -> each.rule().id.equals(id))
+          .flatMap(each -> each.opened().keySet().stream())
+          .collect(Collectors.toList());
+    }
+  }
+
   /** The rules of one revision. A call keeps the plan with which it has begun. */
   static final class Plan {
     final List<Rules.Switch> switches = new ArrayList<>();
@@ -99,7 +128,7 @@ public final class Guard {
   /** Whether there are instances to which {@code probe.http} can be sent. */
   volatile boolean hasInstances;
 
-  private final Place place;
+  public final Place place;
   private final Function<LimitRule, Limiter> shared;
   private final Consumer<Circuit> httpProbes;
   private final Map<String, Tally> tallies = new ConcurrentHashMap<>();
@@ -142,6 +171,14 @@ public final class Guard {
     limits.values().forEach(each -> ids.add(each.rule.id));
     breakers.values().forEach(each -> ids.add(each.rule().id));
     return ids;
+  }
+
+  /** Returns the limits and breakers in force. */
+  public List<RuleView> views() {
+    List<RuleView> views = new ArrayList<>();
+    plan.limits.forEach(each -> views.add(new RuleView(each.rule.id, false)));
+    breakers.values().forEach(each -> views.add(new RuleView(each.rule().id, true)));
+    return views;
   }
 
   /** Reports what the rules have decided since the last call, and how many breakers are open. */

@@ -1,5 +1,6 @@
 package io.ssgovern.spring.config;
 
+import io.ssgovern.spring.internals.StaticFields;
 import io.ssgovern.spring.settings.SpringDefaults;
 import java.lang.annotation.Annotation;
 import java.lang.reflect.Executable;
@@ -16,7 +17,6 @@ import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.beans.factory.support.RootBeanDefinition;
 import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
-import org.springframework.cloud.context.properties.ConfigurationPropertiesRebinder;
 import org.springframework.core.MethodParameter;
 import org.springframework.core.convert.TypeDescriptor;
 import org.springframework.core.env.Environment;
@@ -27,19 +27,6 @@ import org.springframework.validation.annotation.Validated;
 /** The places at which beans get properties. Finding them creates no bean. */
 final class BindingPoints {
   static final String REFRESH_SCOPE = "refresh";
-  static final String SKIPPED = "spring.cloud.refresh.never-refreshable";
-
-  /**
-   * From Spring Cloud Commons 5.0.2, a refresh first gives every bean its constructor's values, and
-   * so drops what its {@code @Bean} method has set.
-   */
-  private static final boolean SPRING_RESETS =
-      Stream.of(ConfigurationPropertiesRebinder.class.getDeclaredMethods())
-          .anyMatch(each -> each.getName().equals("resetBeanToDefaults"));
-
-  /** After a reset, each route of a gateway's discovery locator would match every request. */
-  private static final String LOCATOR =
-      "org.springframework.cloud.gateway.discovery.DiscoveryLocatorProperties";
 
   /** A bean with {@code @ConfigurationProperties}. */
   static final class Prefixed {
@@ -51,6 +38,9 @@ final class BindingPoints {
 
     /** Whether a method creates the bean, and may set properties. */
     boolean hasFactory;
+
+    /** Whether a setter writes a static field, which a copy shares with the bean. */
+    boolean hasStaticSetters;
 
     /** Whether a refresh leaves the bean as it is. */
     boolean isFixed;
@@ -81,7 +71,11 @@ final class BindingPoints {
   final List<Injected> injected = new ArrayList<>();
 
   BindingPoints(ConfigurableListableBeanFactory beans, Environment environment) {
-    List<String> never = Arrays.asList(neverRefreshed(environment).split(","));
+    List<String> never =
+        Arrays.asList(
+            environment
+                .getProperty(SpringDefaults.NEVER_REFRESHABLE, SpringDefaults.HIKARI)
+                .split(","));
     for (String name : beans.getBeanDefinitionNames()) {
       BeanDefinition definition = beans.getMergedBeanDefinition(name);
       if (definition.isAbstract()
@@ -101,6 +95,7 @@ final class BindingPoints {
         bean.type = type;
         bean.prefix = ConfigurationPropertyName.of(bean.annotation.prefix());
         bean.isValidated = beans.findAnnotationOnBean(name, Validated.class, false) != null;
+        bean.hasStaticSetters = StaticFields.haveSetters(type);
         bean.hasFactory = definition.getFactoryMethodName() != null;
         bean.isFixed =
             definition.isSingleton()
@@ -115,19 +110,6 @@ final class BindingPoints {
         injected.add(new Injected(name, each, definition.isSingleton() || isKept));
       }
     }
-  }
-
-  private static String neverRefreshed(Environment environment) {
-    return environment.getProperty(SKIPPED, SpringDefaults.HIKARI)
-        + (SPRING_RESETS ? "," + LOCATOR : "");
-  }
-
-  /** Returns the beans and classes that Spring must leave alone in one refresh. */
-  String skippedIn(EnvironmentDiff change) {
-    return prefixed.stream()
-        .filter(each -> SPRING_RESETS && each.hasFactory && !change.touches(each.prefix))
-        .map(each -> "," + each.name)
-        .reduce(neverRefreshed(change.after), String::concat);
   }
 
   /** Returns the name by which other beans know a bean, which may be that of its proxy. */

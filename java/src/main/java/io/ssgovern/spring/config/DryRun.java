@@ -10,6 +10,8 @@ import org.springframework.beans.factory.annotation.BeanFactoryAnnotationUtils;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.context.properties.ConfigurationPropertiesBinding;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
+import org.springframework.boot.context.properties.bind.AbstractBindHandler;
+import org.springframework.boot.context.properties.bind.BindContext;
 import org.springframework.boot.context.properties.bind.BindException;
 import org.springframework.boot.context.properties.bind.BindHandler;
 import org.springframework.boot.context.properties.bind.Bindable;
@@ -22,6 +24,7 @@ import org.springframework.boot.context.properties.bind.handler.NoUnboundElement
 import org.springframework.boot.context.properties.bind.validation.BindValidationException;
 import org.springframework.boot.context.properties.bind.validation.ValidationBindHandler;
 import org.springframework.boot.context.properties.bind.validation.ValidationErrors;
+import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
 import org.springframework.boot.context.properties.source.UnboundElementsSourceFilter;
 import org.springframework.boot.convert.ApplicationConversionService;
@@ -118,7 +121,10 @@ final class DryRun {
     }
   }
 
-  /** Returns a new object of a bean's class, bound and validated. Throws BindException. */
+  /**
+   * Returns a new object of a bean's class, bound and validated unless it has static setters.
+   * Throws BindException.
+   */
   Object copy(BindingPoints.Prefixed bean, Environment environment) {
     BindHandler handler = new IgnoreTopLevelConverterNotFoundBindHandler();
     if (bean.annotation.ignoreInvalidFields()) {
@@ -127,7 +133,10 @@ final class DryRun {
     if (!bean.annotation.ignoreUnknownFields()) {
       handler = new NoUnboundElementsBindHandler(handler, new UnboundElementsSourceFilter());
     }
-    handler = new ValidationBindHandler(handler, validators(bean));
+    handler =
+        bean.hasStaticSetters
+            ? new WithoutSetters(handler, bean.prefix)
+            : new ValidationBindHandler(handler, validators(bean));
     return binder(environment).bindOrCreate(bean.prefix, Bindable.of(bean.type), handler);
   }
 
@@ -199,5 +208,29 @@ final class DryRun {
 
   private static boolean hasAnnotations() {
     return ClassUtils.isPresent("org.hibernate.validator.HibernateValidator", null);
+  }
+
+  /** Converts a bean's properties, but neither passes them to its setters nor merges them. */
+  private static final class WithoutSetters extends AbstractBindHandler {
+    private final ConfigurationPropertyName prefix;
+
+    WithoutSetters(BindHandler parent, ConfigurationPropertyName prefix) {
+      super(parent);
+      this.prefix = prefix;
+    }
+
+    @Override
+    public <T> Bindable<T> onStart(
+        ConfigurationPropertyName name, Bindable<T> target, BindContext context) {
+      return super.onStart(
+          name, prefix.isParentOf(name) ? target.withSuppliedValue(null) : target, context);
+    }
+
+    @Override
+    public Object onSuccess(
+        ConfigurationPropertyName name, Bindable<?> target, BindContext context, Object result) {
+      Object converted = super.onSuccess(name, target, context, result);
+      return prefix.isParentOf(name) ? null : converted;
+    }
   }
 }

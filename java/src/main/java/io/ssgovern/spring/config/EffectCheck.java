@@ -8,6 +8,7 @@ import java.util.Objects;
 import java.util.Set;
 import java.util.TreeSet;
 import java.util.function.Predicate;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.boot.autoconfigure.AutoConfigurationPackages;
@@ -26,8 +27,8 @@ import org.springframework.util.ReflectionUtils;
  */
 final class EffectCheck {
   private static final String LEVELS = "logging\\.level\\..+";
-  private static final String ROUTES =
-      "spring\\.cloud\\.gateway\\.(server\\.webflux\\.)?(routes|default-filters)(\\[.+)?";
+  private static final String GATEWAY =
+      "org.springframework.cloud.gateway.config.GatewayProperties";
 
   /** Spring reads many of these directly from the environment, and only once. */
   private static final String OF_SPRING = "(spring|management|logging)\\..+";
@@ -39,7 +40,14 @@ final class EffectCheck {
   EffectCheck(ConfigurableListableBeanFactory beans, BindingPoints bindings, boolean hasRoutes) {
     this.beans = beans;
     this.bindings = bindings;
-    rebuilt = hasRoutes ? LEVELS + "|" + ROUTES : LEVELS;
+    // Each version of the gateway binds only one of its two prefixes.
+    String migrated = LegacyRoutes.ARE_MIGRATED ? "|" + Pattern.quote(LegacyRoutes.OLD) : "";
+    rebuilt =
+        bindings.prefixed.stream()
+            .filter(each -> hasRoutes && GATEWAY.equals(each.type.getName()))
+            .map(
+                each -> "|(" + each.prefix + "[.](routes|default-filters)" + migrated + ")(\\[.+)?")
+            .reduce(LEVELS, String::concat);
   }
 
   /** Returns the changed properties whose old values may still be in use. */
@@ -131,7 +139,7 @@ final class EffectCheck {
   private static ConfigurableEnvironment itemsOf(ConfigurableEnvironment environment) {
     ConfigurableEnvironment copy = ImportedItems.copyOf(environment);
     environment.getPropertySources().stream()
-        .filter(each -> !(each instanceof Item.Document))
+        .filter(each -> !ImportedItems.isDocument(each))
         .forEach(each -> copy.getPropertySources().remove(each.getName()));
     return ImportedItems.copyOf(copy);
   }

@@ -5,6 +5,7 @@ import java.util.Map;
 import java.util.Objects;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.function.Predicate;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
 import org.springframework.boot.env.RandomValuePropertySource;
 import org.springframework.core.env.ConfigurableEnvironment;
@@ -30,8 +31,8 @@ final class EnvironmentDiff {
     this.after = after;
     steadyBefore = withoutRandom(before);
     steadyAfter = withoutRandom(after);
-    Map<String, String> old = values(steadyBefore);
-    Map<String, String> now = values(steadyAfter);
+    Map<String, String> old = valuesOf(before, key -> true);
+    Map<String, String> now = valuesOf(after, key -> true);
     keys.addAll(old.keySet());
     keys.addAll(now.keySet());
     keys.removeIf(each -> Objects.equals(old.get(each), now.get(each)));
@@ -59,12 +60,16 @@ final class EnvironmentDiff {
     return copy;
   }
 
-  private static Map<String, String> values(ConfigurableEnvironment environment) {
+  /** Returns some properties with their placeholders resolved, except for the random ones. */
+  static Map<String, String> valuesOf(ConfigurableEnvironment original, Predicate<String> keys) {
+    ConfigurableEnvironment environment = withoutRandom(original);
     Map<String, String> found = new HashMap<>();
     for (PropertySource<?> source : environment.getPropertySources()) {
       if (source instanceof EnumerablePropertySource) {
         for (String key : ((EnumerablePropertySource<?>) source).getPropertyNames()) {
-          found.computeIfAbsent(key, any -> valueOf(environment, key, source));
+          if (keys.test(key)) {
+            found.computeIfAbsent(key, any -> valueOf(environment, key, source));
+          }
         }
       }
     }

@@ -10,6 +10,7 @@ import org.springframework.boot.context.config.ConfigDataLocation;
 import org.springframework.boot.context.config.ConfigDataLocationResolver;
 import org.springframework.boot.context.config.ConfigDataLocationResolverContext;
 import org.springframework.boot.context.config.Profiles;
+import org.springframework.core.env.MapPropertySource;
 
 /**
  * Gives each {@code ssgovern:} import its place among Spring's sources, and asks no node.
@@ -40,6 +41,7 @@ public final class ImportResolver
 
   @Override
   public ConfigData load(ConfigDataLoaderContext context, ItemImport item) {
-    return new ConfigData(Collections.singleton(new ItemImport.Place(item)));
+    return new ConfigData(
+        Collections.singleton(new MapPropertySource(item.toString(), new ImportSlot(item))));
   }
 }

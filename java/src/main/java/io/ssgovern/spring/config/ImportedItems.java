@@ -4,6 +4,8 @@ import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.stream.Collectors;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
 import org.springframework.core.env.ConfigurableEnvironment;
@@ -15,10 +17,14 @@ import org.springframework.core.env.StandardEnvironment;
 /**
  * The items that are in an environment.
  *
- * <p>It is a source without properties, because only the environment lasts from the loading of the
- * configuration until there are beans. After the start, only one thread at a time changes it.
+ * <p>The environment keeps this in a source without properties, because only the environment lasts
+ * from the loading of the configuration until there are beans. After the start, only one thread at
+ * a time changes it.
+ *
+ * <p>A library such as Jasypt replaces every source by a wrapper. So no code relies on the class of
+ * a source, but only on its name and on {@code getSource()}.
  */
-final class ImportedItems extends PropertySource<Object> {
+final class ImportedItems {
   private static final String NAME = "ssgovern imports";
 
   final ItemPoll poll;
@@ -31,20 +37,42 @@ final class ImportedItems extends PropertySource<Object> {
   volatile Map<ItemImport, Item> used = new LinkedHashMap<>();
 
   ImportedItems(ItemPoll poll) {
-    super(NAME);
+
     this.poll = poll;
   }
 
   /** Returns null if the application imports nothing. */
   static ImportedItems of(Environment environment) {
-    return environment instanceof ConfigurableEnvironment
-        ? (ImportedItems) ((ConfigurableEnvironment) environment).getPropertySources().get(NAME)
-        : null;
+    PropertySource<?> holder =
+        environment instanceof ConfigurableEnvironment
+            ? ((ConfigurableEnvironment) environment).getPropertySources().get(NAME)
+            : null;
+    return holder == null ? null : (ImportedItems) holder.getSource();
   }
 
-  @Override
-  public Object getProperty(String name) {
-    return null;
+  /** Lets {@link #of} find this. */
+  void attachTo(ConfigurableEnvironment environment) {
+    environment
+        .getPropertySources()
+        .addLast(
+            new PropertySource<ImportedItems>(NAME, this) {
+              @Override
+              public Object getProperty(String name) {
+                return null;
+              }
+            });
+  }
+
+  /** Takes all items out of an environment. */
+  static void removeFrom(ConfigurableEnvironment environment) {
+    MutablePropertySources sources = environment.getPropertySources();
+    sources.stream()
+        .filter(each -> isDocument(each) || NAME.equals(each.getName()))
+        .forEach(each -> sources.remove(each.getName()));
+  }
+
+  static boolean isDocument(PropertySource<?> source) {
+    return source.getName().startsWith(ItemImport.PREFIX) && source.getName().contains(" version ");
   }
 
   /** Returns an environment with the same sources, whose list can change on its own. */
@@ -62,10 +90,11 @@ final class ImportedItems extends PropertySource<Object> {
   }
 
   /**
-   * Puts items into an environment in place of the used ones. Throws UnusableException, and then
-   * has changed nothing.
+   * Puts items into an environment in place of the used ones. Returns the properties that a wrapper
+   * of the sources cannot decode. Throws InvalidConfigurationException, and then has changed
+   * nothing.
    */
-  void put(Map<ItemImport, Item> items, ConfigurableEnvironment environment) {
+  Set<String> put(Map<ItemImport, Item> items, ConfigurableEnvironment environment) {
     Map<ItemImport, List<Item.Document>> changed = new LinkedHashMap<>();
     items.forEach(
         (wanted, item) -> {
@@ -75,17 +104,28 @@ final class ImportedItems extends PropertySource<Object> {
         });
     MutablePropertySources sources = environment.getPropertySources();
     List<PropertySource<?>> outdated = new ArrayList<>();
+    Set<String> undecodable = new TreeSet<>();
     changed.forEach(
         (wanted, documents) -> {
+          String versions = wanted + " version ";
           sources.stream()
-              .filter(each -> each.getName().startsWith(wanted + " version "))
+              .filter(
+                  each ->
+                      each.getName().startsWith(versions) || LegacyRoutes.isCopyOf(versions, each))
               .filter(each -> !documents.contains(each))
               .forEach(outdated::add);
-          documents.stream().filter(each -> each.isSecret).forEach(secrets::add);
-          documents.forEach(each -> sources.addBefore(wanted.toString(), each));
+          for (Item.Document each : documents) {
+            LegacyRoutes.translate(each.getSource());
+            undecodable.addAll(ImportSlot.decode(each, sources.get(wanted.toString())));
+            if (each.isSecret) {
+              secrets.add(each);
+            }
+            sources.addBefore(wanted.toString(), each);
+          }
         });
     // Last, so that no reader finds a property missing in between.
     outdated.forEach(each -> sources.remove(each.getName()));
+    return undecodable;
   }
 
   /** Puts items into the application's own environment. */

@@ -31,6 +31,7 @@ final class Item {
 
   private static final String ACTIVATE = "spring.config.activate.";
   private static final String YAML_LOADER = "org.springframework.boot.env.OriginTrackedYamlLoader";
+  private static final Pattern ESCAPE = Pattern.compile("(\\\\\\\\)|\\\\(/)");
   private static final Pattern LINE = Pattern.compile("line \\d+, column \\d+");
   private static final Pattern TOO_LATE =
       Pattern.compile(
@@ -97,7 +98,8 @@ final class Item {
         // At the level debug, this class logs each document.
         LoggingSystem.get(Item.class.getClassLoader()).setLogLevel(YAML_LOADER, LogLevel.INFO);
       }
-      byte[] bytes = content.getBytes(StandardCharsets.UTF_8);
+      byte[] bytes =
+          ("json".equals(type) ? asYaml(content) : content).getBytes(StandardCharsets.UTF_8);
       return new YamlPropertySourceLoader().load(title, new ByteArrayResource(bytes));
     } else if ("properties".equals(type)) {
       // Spring reads such a file as ISO 8859-1.
@@ -110,6 +112,11 @@ final class Item {
     }
     throw new InvalidConfigurationException(
         title + " has the type " + type + ": publish it as yaml, properties or json");
+  }
+
+  /** SnakeYAML rejects two things that JSON allows: tabs between tokens, and an escaped slash. */
+  private static String asYaml(String json) {
+    return ESCAPE.matcher(json.replace('\t', ' ')).replaceAll("$1$2");
   }
 
   private static boolean isActive(Document document, Environment environment) {

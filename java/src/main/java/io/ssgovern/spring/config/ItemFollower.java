@@ -6,8 +6,6 @@ import io.ssgovern.spring.nodes.LongPoll;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.nodes.PolledItems;
 import java.io.IOException;
-import java.time.Duration;
-import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import org.apache.commons.logging.Log;
@@ -24,7 +22,7 @@ import org.springframework.context.event.SmartApplicationListener;
  *
  * <p>Invariant: a poll names a version as used only after its refresh has returned.
  */
-final class ItemFollower implements SmartApplicationListener, PolledItems {
+public final class ItemFollower implements SmartApplicationListener, PolledItems {
   private static final Log LOG = LogFactory.getLog(ItemFollower.class);
   private static final long PAUSE_MS_MAX = 4_000;
   private static final long LEAVE_MS = 1_000;
@@ -56,6 +54,13 @@ final class ItemFollower implements SmartApplicationListener, PolledItems {
     this.context = context;
     this.imports = imports;
     received = attempted = used = imports.used;
+  }
+
+  /** Returns the name and version of each item in use, and never its content. 0 is for none. */
+  public Map<String, Long> versions() {
+    Map<String, Long> versions = new LinkedHashMap<>();
+    imports.used.forEach((wanted, item) -> versions.put(wanted.toString(), item.version));
+    return versions;
   }
 
   @Override
@@ -220,17 +225,9 @@ final class ItemFollower implements SmartApplicationListener, PolledItems {
       return;
     }
     try {
-      start("ssgovern-config", this::sendFarewell).join(LEAVE_MS);
+      start("ssgovern-config", imports.poll::sendFarewell).join(LEAVE_MS);
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
-    }
-  }
-
-  private void sendFarewell() {
-    try {
-      imports.poll.send(Collections.emptyMap(), Duration.ZERO);
-    } catch (IOException e) {
-      LOG.debug("cannot report to a node: " + e.getMessage());
     }
   }
 

@@ -1,10 +1,8 @@
 package io.ssgovern.spring.config;
 
-import java.util.Collections;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.springframework.boot.context.config.ConfigDataResource;
-import org.springframework.core.env.MapPropertySource;
 
 /** One item that the application imports. */
 public final class ItemImport extends ConfigDataResource {
@@ -64,15 +62,5 @@ public final class ItemImport extends ConfigDataResource {
   @Override
   public String toString() {
     return PREFIX + name + (group.isEmpty() ? "" : "?group=" + group);
-  }
-
-  /** An empty source that keeps the item's place in Spring's order. Its documents go before it. */
-  static final class Place extends MapPropertySource {
-    final ItemImport item;
-
-    Place(ItemImport item) {
-      super(item.toString(), Collections.emptyMap());
-      this.item = item;
-    }
   }
 }

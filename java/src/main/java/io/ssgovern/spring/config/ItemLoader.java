@@ -4,15 +4,19 @@ import io.ssgovern.spring.nodes.LongPoll;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.settings.LegacySettings;
 import io.ssgovern.spring.settings.Settings;
+import io.ssgovern.spring.settings.StartupException;
 import java.io.EOFException;
 import java.io.IOException;
 import java.net.SocketException;
+import java.util.Arrays;
+import java.util.Collections;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import org.springframework.boot.SpringApplication;
 import org.springframework.boot.context.event.ApplicationEnvironmentPreparedEvent;
 import org.springframework.boot.context.logging.LoggingApplicationListener;
 import org.springframework.boot.context.properties.bind.Binder;
@@ -23,7 +27,13 @@ import org.springframework.core.env.ConfigurableEnvironment;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.PropertySource;
 
-/** Loads the imported items when an application starts: from a node, or else from the disk. */
+/**
+ * Loads the imported items when an application starts: from a node, or else from the disk.
+ *
+ * <p>It loads them directly after the application's files, so that other environment
+ * post-processors see them. Those may also supply the starter's own settings, so it loads again
+ * after the last of them if the first attempt has failed, or has used other settings.
+ */
 public final class ItemLoader
     implements ApplicationListener<ApplicationEnvironmentPreparedEvent>, Ordered {
   /** How long a start that cannot go on without a node keeps asking. It covers a failover. */
@@ -32,7 +42,17 @@ public final class ItemLoader
   /** A full node admits the applications one by one, so a refusal is retried this much longer. */
   private static final int REFUSED_FACTOR = 6;
 
+  /** The properties that decide which nodes are asked, and which versions they send. */
+  private static final String SETTINGS =
+      "(?i)(ss_?govern|spring[.](application|ssl|cloud[.]nacos)|eureka)[._].*";
+
   private final long retryNs;
+  private boolean isFinished;
+
+  /** The settings of the first attempt, or null if there was none. */
+  private Object triedSettings;
+
+  private boolean hasRetried;
 
   /** Called by Spring. */
   public ItemLoader() {
@@ -54,13 +74,72 @@ public final class ItemLoader
     load(event.getEnvironment());
   }
 
-  void load(ConfigurableEnvironment environment) {
-    Map<ItemImport, Item> unknown = new LinkedHashMap<>();
-    for (PropertySource<?> each : environment.getPropertySources()) {
-      if (each instanceof ItemImport.Place) {
-        unknown.put(((ItemImport.Place) each).item, Item.UNKNOWN);
+  /** Called by the post-processors, which Spring Cloud runs again in each of its own refreshes. */
+  static void loadEarly(ConfigurableEnvironment environment, SpringApplication application) {
+    for (Object each : application == null ? Collections.emptySet() : application.getListeners()) {
+      if (each instanceof ItemLoader) {
+        ((ItemLoader) each).tryFirst(environment);
       }
     }
+  }
+
+  private void tryFirst(ConfigurableEnvironment environment) {
+    if (isFinished || triedSettings != null || slotsIn(environment).isEmpty()) {
+      return;
+    }
+    triedSettings = settingsOf(environment);
+    // Without a server, a later post-processor probably names one.
+    hasRetried =
+        environment.containsProperty("SS_GOVERN_SERVER")
+            || Settings.isSet(environment, "ssgovern.server");
+    try {
+      fill(environment, hasRetried ? retryNs : 0);
+    } catch (RuntimeException repeatedByTheLastAttempt) {
+      ImportedItems.removeFrom(environment);
+    }
+  }
+
+  void load(ConfigurableEnvironment environment) {
+    isFinished = true;
+    boolean isSame = triedSettings != null && triedSettings.equals(settingsOf(environment));
+    triedSettings = null;
+    ImportedItems first = ImportedItems.of(environment);
+    if (isSame && first != null) {
+      return;
+    }
+    ImportedItems.removeFrom(environment);
+    if (first != null && first.startWarning.isEmpty()) {
+      first.poll.sendFarewell();
+    }
+    fill(environment, isSame && hasRetried ? 0 : retryNs);
+    ImportedItems last = ImportedItems.of(environment);
+    if (first != null && last != null) {
+      last.startWarning =
+          "an environment post-processor has changed the starter's settings, so the items were"
+              + " loaded again, and other post-processors may have seen the wrong ones"
+              + (last.startWarning.isEmpty() ? "" : "; " + last.startWarning);
+    }
+  }
+
+  private static Object settingsOf(ConfigurableEnvironment environment) {
+    ConfigurableEnvironment own = ImportedItems.copyOf(environment);
+    ImportedItems.removeFrom(own);
+    Map<String, String> values = EnvironmentDiff.valuesOf(own, key -> key.matches(SETTINGS));
+    return Arrays.asList(values, ItemPoll.chosenHost(own), Arrays.asList(own.getActiveProfiles()));
+  }
+
+  private static Map<ItemImport, Item> slotsIn(ConfigurableEnvironment environment) {
+    Map<ItemImport, Item> unknown = new LinkedHashMap<>();
+    for (PropertySource<?> each : environment.getPropertySources()) {
+      if (each.getSource() instanceof ImportSlot) {
+        unknown.put(((ImportSlot) each.getSource()).item, Item.UNKNOWN);
+      }
+    }
+    return unknown;
+  }
+
+  private void fill(ConfigurableEnvironment environment, long patienceNs) {
+    Map<ItemImport, Item> unknown = slotsIn(environment);
     if (unknown.isEmpty()
         || !Binder.get(environment).bind("ssgovern.enabled", Boolean.class).orElse(true)) {
       return;
@@ -78,11 +157,14 @@ public final class ItemLoader
     imports.used = unknown;
     String subject = "the configuration in the namespace " + imports.poll.namespace;
     try {
-      imports.use(first(imports), environment);
+      imports.use(first(imports, patienceNs), environment);
     } catch (InvalidConfigurationException | IOException e) {
-      throw new IllegalStateException("cannot start with " + subject + ": " + e.getMessage());
+      throw new StartupException(
+          "cannot start with " + subject + ": " + e.getMessage(),
+          "Check spring.config.import and the settings under ssgovern, and list the items with"
+              + " `ss-govern config list`.");
     }
-    environment.getPropertySources().addLast(imports);
+    imports.attachTo(environment);
   }
 
   /** That file's context is another one, and would not pass the places on. */
@@ -99,7 +181,8 @@ public final class ItemLoader
     }
   }
 
-  private Map<ItemImport, Item> first(ImportedItems imports) throws IOException {
+  private static Map<ItemImport, Item> first(ImportedItems imports, long patienceNs)
+      throws IOException {
     Map<ItemImport, Item> unknown = imports.used;
     long startNs = System.nanoTime();
     boolean wasRefused = false;
@@ -121,7 +204,8 @@ public final class ItemLoader
               outage + ", so the application starts with only what it has cached";
           return items;
         } catch (InvalidConfigurationException lacking) {
-          if (System.nanoTime() - startNs >= (wasRefused ? REFUSED_FACTOR * retryNs : retryNs)) {
+          if (System.nanoTime() - startNs
+              >= (wasRefused ? REFUSED_FACTOR * patienceNs : patienceNs)) {
             throw new InvalidConfigurationException(outage + ", and " + lacking.getMessage());
           }
           long pauseMs = ThreadLocalRandom.current().nextLong(250, isRefused ? 2_000 : 750);

@@ -15,6 +15,7 @@ import java.lang.management.ManagementFactory;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -22,6 +23,7 @@ import java.util.TreeMap;
 import java.util.TreeSet;
 import java.util.UUID;
 import javax.net.ssl.SSLContext;
+import org.apache.commons.logging.LogFactory;
 import org.springframework.boot.autoconfigure.ssl.PropertiesSslBundle;
 import org.springframework.boot.autoconfigure.ssl.SslProperties;
 import org.springframework.boot.context.properties.bind.Binder;
@@ -76,7 +78,7 @@ final class ItemPoll {
   }
 
   /** The address with which the application registers, unless the route to the nodes decides. */
-  private static String chosenHost(Environment environment) {
+  static String chosenHost(Environment environment) {
     String bound = environment.getProperty("server.address", "").replaceAll("^[0.:]*$", "");
     boolean isChosen =
         Settings.namesUnder(environment, "spring.cloud.inetutils").stream()
@@ -100,6 +102,15 @@ final class ItemPoll {
     Map<String, Object> body = state(items, items, Report.APPLYING);
     body.put("id", id);
     return merged(items, nodes.send("POST", LongPoll.withWait(path, wait), body, null, wait));
+  }
+
+  /** Stops being a follower, so that no publisher waits for this id. */
+  void sendFarewell() {
+    try {
+      send(Collections.emptyMap(), Duration.ZERO);
+    } catch (IOException e) {
+      LogFactory.getLog(ItemPoll.class).debug("cannot report to a node: " + e.getMessage());
+    }
   }
 
   /** Returns what the application has, as the body of {@code pollItems} without its id. */

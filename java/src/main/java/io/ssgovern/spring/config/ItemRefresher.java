@@ -1,16 +1,19 @@
 package io.ssgovern.spring.config;
 
 import io.ssgovern.spring.gateways.GatewayRoutes;
+import io.ssgovern.spring.internals.StaticFields;
 import java.util.ArrayList;
 import java.util.Collection;
-import java.util.Collections;
 import java.util.Comparator;
+import java.util.HashMap;
 import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.TreeSet;
+import java.util.function.BiConsumer;
+import java.util.function.Predicate;
 import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.apache.commons.logging.Log;
@@ -21,15 +24,14 @@ import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.boot.context.properties.source.ConfigurationPropertyName;
 import org.springframework.boot.logging.LogLevel;
+import org.springframework.boot.logging.LoggerConfiguration;
 import org.springframework.boot.logging.LoggerGroup;
 import org.springframework.boot.logging.LoggerGroups;
 import org.springframework.boot.logging.LoggingSystem;
-import org.springframework.cloud.context.environment.EnvironmentChangeEvent;
 import org.springframework.cloud.context.refresh.ContextRefresher;
 import org.springframework.cloud.context.scope.refresh.RefreshScope;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.env.ConfigurableEnvironment;
-import org.springframework.core.env.MapPropertySource;
 
 /**
  * Gives new versions of the items to the beans.
@@ -53,9 +55,13 @@ final class ItemRefresher {
   /** Null unless the application is a reactive gateway. */
   private final GatewayRoutes routes;
 
+  /** The levels that loggers had before a property first set them, such as those of logback.xml. */
+  private final Map<String, LogLevel> ownLevels = new HashMap<>();
+
   private BindingPoints bindings;
   private DryRun dryRun;
   private RemovedProperties removals;
+  private Rebinder rebinder;
   private String warning = "";
 
   ItemRefresher(ConfigurableApplicationContext context, ImportedItems imports) {
@@ -94,11 +100,18 @@ final class ItemRefresher {
   }
 
   private void change(Map<ItemImport, Item> items) {
-    EnvironmentDiff change = new EnvironmentDiff(ImportedItems.copyOf(environment), with(items));
+    ConfigurableEnvironment next = ImportedItems.copyOf(environment);
+    Set<String> undecodable = imports.put(items, next);
+    if (!undecodable.isEmpty()) {
+      throw new InvalidConfigurationException(
+          "a library cannot decrypt or decode " + String.join(", ", undecodable));
+    }
+    EnvironmentDiff change = new EnvironmentDiff(ImportedItems.copyOf(environment), next);
     if (bindings == null) {
       bindings = new BindingPoints(beans, environment);
       dryRun = new DryRun(beans, bindings);
       removals = new RemovedProperties(beans, dryRun);
+      rebinder = new Rebinder(context, bindings);
     }
     if (change.keys.isEmpty()) {
       imports.use(items, environment);
@@ -109,11 +122,21 @@ final class ItemRefresher {
       throw new InvalidConfigurationException(
           "it needs a restart, as spring.cloud.refresh.enabled is false");
     }
-    dryRun.check(change);
+    StaticFields statics = new StaticFields();
+    bindings.prefixed.stream()
+        .filter(each -> change.touches(each.prefix))
+        .forEach(each -> statics.add(each.type));
+    try {
+      dryRun.check(change);
+    } finally {
+      // Any setter of a copy may have written a static field.
+      statics.restore();
+    }
     Map<ItemImport, Item> old = imports.used;
     try {
-      refresh(items, change);
+      refresh(items, change, each -> true);
     } catch (RuntimeException | Error e) {
+      statics.restore();
       undo(old, new EnvironmentDiff(change.after, change.before));
       throw e;
     } finally {
@@ -153,7 +176,7 @@ final class ItemRefresher {
 
   private void undo(Map<ItemImport, Item> old, EnvironmentDiff back) {
     try {
-      refresh(old, back);
+      refresh(old, back, each -> !each.hasStaticSetters);
     } catch (RuntimeException | LinkageError e) {
       LOG.error(
           "going back to the previous configuration failed too, so restart this application: "
@@ -161,11 +184,15 @@ final class ItemRefresher {
     }
   }
 
-  private void refresh(Map<ItemImport, Item> items, EnvironmentDiff change) {
+  /** {@code resettable} selects the beans whose removed properties get their defaults back. */
+  private void refresh(
+      Map<ItemImport, Item> items,
+      EnvironmentDiff change,
+      Predicate<BindingPoints.Prefixed> resettable) {
     imports.use(items, environment);
-    bindings.prefixed.forEach(each -> removals.apply(each, change));
+    bindings.prefixed.stream().filter(resettable).forEach(each -> removals.apply(each, change));
     setLevels(change);
-    rebind(change);
+    rebinder.rebind(change);
     context.getBean(RefreshScope.class).refreshAll();
     // Spring would create these beans at their next use, and fail a request.
     for (String name : beans.getBeanDefinitionNames()) {
@@ -180,17 +207,6 @@ final class ItemRefresher {
     }
   }
 
-  private void rebind(EnvironmentDiff change) {
-    String key = BindingPoints.SKIPPED;
-    Map<String, Object> skipped = Collections.singletonMap(key, bindings.skippedIn(change));
-    environment.getPropertySources().addFirst(new MapPropertySource(key, skipped));
-    try {
-      context.publishEvent(new EnvironmentChangeEvent(context, change.keys));
-    } finally {
-      environment.getPropertySources().remove(key);
-    }
-  }
-
   /** Spring's own refresh keeps a level that was removed, and does not know groups such as web. */
   private void setLevels(EnvironmentDiff change) {
     LoggingSystem logging = context.getBeanProvider(LoggingSystem.class).getIfUnique();
@@ -202,13 +218,23 @@ final class ItemRefresher {
             Binder.get(environment)
                 .bind(ConfigurationPropertyName.adapt(key, '.'), Bindable.of(LogLevel.class))
                 .orElse(null);
+        boolean isNew = change.before.getProperty(key) == null;
+        BiConsumer<String, LogLevel> setter =
+            (logger, wanted) -> {
+              LoggerConfiguration own = isNew ? logging.getLoggerConfiguration(logger) : null;
+              if (own != null) {
+                ownLevels.put(logger, own.getConfiguredLevel());
+              }
+              LogLevel usual = LoggingSystem.ROOT_LOGGER_NAME.equals(logger) ? LogLevel.INFO : null;
+              logging.setLogLevel(
+                  logger, wanted == null ? ownLevels.getOrDefault(logger, usual) : wanted);
+            };
         LoggerGroup group = groups == null ? null : groups.get(name);
-        if ("root".equalsIgnoreCase(name)) {
-          logging.setLogLevel(null, level == null ? LogLevel.INFO : level);
-        } else if (group != null && group.hasMembers()) {
-          group.configureLogLevel(level, logging::setLogLevel);
+        if (group != null && group.hasMembers()) {
+          group.configureLogLevel(level, setter);
         } else {
-          logging.setLogLevel(name, level);
+          setter.accept(
+              "root".equalsIgnoreCase(name) ? LoggingSystem.ROOT_LOGGER_NAME : name, level);
         }
       }
     }

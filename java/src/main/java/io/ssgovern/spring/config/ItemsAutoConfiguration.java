@@ -2,20 +2,22 @@ package io.ssgovern.spring.config;
 
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.boot.actuate.endpoint.SanitizingFunction;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
+import org.springframework.boot.context.properties.ConfigurationPropertiesBindHandlerAdvisor;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Condition;
 import org.springframework.context.annotation.ConditionContext;
 import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
+import org.springframework.context.annotation.Role;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
 import org.springframework.core.env.Environment;
-import org.springframework.core.env.PropertySource;
 import org.springframework.core.type.AnnotatedTypeMetadata;
 
 /** Follows the items of {@code spring.config.import=ssgovern:ITEM}, and hides their secrets. */
@@ -27,6 +29,12 @@ public class ItemsAutoConfiguration {
   @Bean
   ItemFollower ssGovernItemFollower(ConfigurableApplicationContext context) {
     return new ItemFollower(context, ImportedItems.of(context.getEnvironment()));
+  }
+
+  @Bean
+  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+  static ConfigurationPropertiesBindHandlerAdvisor ssGovernRebindAdvisor() {
+    return Rebinder.advisor();
   }
 
   /** Runs before any bean exists, because Spring logs the value that it could not inject. */
@@ -54,13 +62,11 @@ public class ItemsAutoConfiguration {
     @Order(Ordered.HIGHEST_PRECEDENCE)
     SanitizingFunction ssGovernSecretMasking(Environment environment) {
       Secrets secrets = ImportedItems.of(environment).secrets;
-      return data -> {
-        PropertySource<?> source = data.getPropertySource();
-        boolean isSecret = source instanceof Item.Document && ((Item.Document) source).isSecret;
-        return isSecret || secrets.isIn(String.valueOf(data.getValue()))
-            ? data.withValue(Secrets.MASK)
-            : data;
-      };
+      return data ->
+          secrets.isSecret(data.getPropertySource())
+                  || secrets.isIn(String.valueOf(data.getValue()))
+              ? data.withValue(Secrets.MASK)
+              : data;
     }
   }
 

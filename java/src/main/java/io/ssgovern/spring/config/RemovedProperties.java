@@ -22,7 +22,7 @@ import org.springframework.core.env.Environment;
  * Gives a bean its default back when a property is removed, as after an abandoned trial.
  *
  * <p>Spring's refresh sets only the properties that exist. The default comes from a copy, so it is
- * unknown if a {@code @Bean} method may have set another.
+ * unknown if a {@code @Bean} method may have set another, or if the field is static.
  */
 final class RemovedProperties {
   private final ConfigurableListableBeanFactory beans;
@@ -45,6 +45,7 @@ final class RemovedProperties {
       if (live != null && EnvironmentDiff.isUnder(bean.prefix, key) && !isSet(key, change.after)) {
         try {
           if (bean.hasFactory
+              || bean.hasStaticSetters
               || !reset(
                   target == null ? live : target,
                   dryRun.copy(bean, change.after),

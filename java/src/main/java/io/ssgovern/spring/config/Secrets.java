@@ -4,8 +4,10 @@ import java.io.PrintWriter;
 import java.io.StringWriter;
 import java.util.Comparator;
 import java.util.Set;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.ConcurrentSkipListSet;
 import java.util.regex.Pattern;
+import org.springframework.core.env.PropertySource;
 
 /**
  * The values of the secret items. Those of earlier versions stay, as a bean may still have them.
@@ -21,7 +23,10 @@ final class Secrets {
       new ConcurrentSkipListSet<>(
           Comparator.comparing(String::length).reversed().thenComparing(Comparator.naturalOrder()));
 
+  private final Set<String> sources = ConcurrentHashMap.newKeySet();
+
   void add(Item.Document document) {
+    sources.add(document.getName());
     document.getSource().values().forEach(each -> add(String.valueOf(each)));
   }
 
@@ -29,6 +34,11 @@ final class Secrets {
     if (!value.trim().isEmpty()) {
       values.add(value.trim());
     }
+  }
+
+  /** Whether a source is a secret document, or a library's wrapper or renamed copy of one. */
+  boolean isSecret(PropertySource<?> source) {
+    return source != null && sources.stream().anyMatch(source.getName()::endsWith);
   }
 
   boolean isIn(String text) {

@@ -12,6 +12,8 @@ import org.springframework.cloud.gateway.filter.ReactiveLoadBalancerClientFilter
 import org.springframework.cloud.gateway.support.ServerWebExchangeUtils;
 import org.springframework.core.Ordered;
 import org.springframework.http.HttpHeaders;
+import org.springframework.http.server.reactive.ServerHttpRequest;
+import org.springframework.http.server.reactive.ServerHttpRequestDecorator;
 import org.springframework.web.server.ResponseStatusException;
 import org.springframework.web.server.ServerWebExchange;
 import reactor.core.publisher.Mono;
@@ -36,9 +38,15 @@ final class GatewayHook implements GlobalFilter, Ordered {
     }
     HttpHeaders headers =
         Forwarding.headersFor((Endpoint) chosen.getServer(), exchange.getRequest().getHeaders());
-    Mono<Void> sent =
-        chain.filter(
-            exchange.mutate().request(each -> each.headers(all -> replace(all, headers))).build());
+    // With Spring Security on Boot 3.3.5, the headers of a mutated request are read-only.
+    ServerHttpRequest request =
+        new ServerHttpRequestDecorator(exchange.getRequest()) {
+          @Override
+          public HttpHeaders getHeaders() {
+            return headers;
+          }
+        };
+    Mono<Void> sent = chain.filter(exchange.mutate().request(request).build());
     return Mono.deferContextual(
         reactor ->
             !reactor.hasKey(Attempts.class)
@@ -47,10 +55,5 @@ final class GatewayHook implements GlobalFilter, Ordered {
                     reactor.get(Attempts.class),
                     sent,
                     late -> new ResponseStatusException(504, late.getMessage(), late)));
-  }
-
-  private static void replace(HttpHeaders old, HttpHeaders headers) {
-    old.clear();
-    headers.forEach((name, values) -> values.forEach(value -> old.add(name, value)));
   }
 }

@@ -14,6 +14,7 @@ import java.net.InetAddress;
 import java.net.UnknownHostException;
 import java.util.ArrayList;
 import java.util.Arrays;
+import java.util.Collection;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.HashSet;
@@ -111,6 +112,11 @@ public final class Follower implements AutoCloseable {
     Set<String> ids = new HashSet<>();
     followed.values().forEach(each -> ids.addAll(each.enforcedRules()));
     return ids;
+  }
+
+  /** Returns this process's own service, and those that it has called. */
+  public Collection<Subscription> subscriptions() {
+    return Collections.unmodifiableCollection(followed.values());
   }
 
   /** Whether this process has called a service of this name through the balancer or a guard. */

@@ -10,7 +10,10 @@ import io.ssgovern.spring.records.Samples;
 import io.ssgovern.spring.runtime.RealRuntime;
 import io.ssgovern.spring.threads.Waits;
 import java.time.Duration;
+import java.util.Arrays;
+import java.util.Collections;
 import java.util.HashSet;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
@@ -29,7 +32,7 @@ public final class Subscription {
   /** Done once calls stop waiting for the first list, whether or not it has arrived. */
   public final CompletableFuture<Void> ready = new CompletableFuture<>();
 
-  final String service;
+  public final String service;
   final boolean isOwn;
   volatile Target target = Target.UNKNOWN;
   volatile boolean hadInstances;
@@ -115,6 +118,13 @@ public final class Subscription {
   public Guard block() {
     unexpired();
     return block == null ? addBlock() : block;
+  }
+
+  /** Returns the guards of this name. Looking at them puts none into use. */
+  public List<Guard> guards() {
+    return block == null
+        ? Collections.singletonList(callee.guard)
+        : Arrays.asList(callee.guard, block);
   }
 
   boolean isOnlyBlock() {

@@ -74,8 +74,13 @@ public final class Trace {
             Long.parseUnsignedLong(parts.group(3), 16),
             Long.parseUnsignedLong(parts.group(4), 16),
             Integer.parseInt(parts.group(5), 16) & KNOWN_FLAGS);
-    if (state != null && state.length() <= STATE_CHARS_MAX && PRINTABLE.matcher(state).matches()) {
-      found.state = state;
+    // W3C's rule is to shorten a long state by whole entries.
+    String kept =
+        state == null || state.length() <= STATE_CHARS_MAX
+            ? state
+            : state.substring(0, Math.max(0, state.lastIndexOf(',', STATE_CHARS_MAX)));
+    if (kept != null && PRINTABLE.matcher(kept).matches()) {
+      found.state = kept;
     }
     found.came = header;
     return found.id == 0 || (found.high | found.low) == 0 ? null : found;

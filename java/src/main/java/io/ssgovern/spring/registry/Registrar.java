@@ -12,6 +12,7 @@ import io.ssgovern.spring.runtime.Daemons;
 import io.ssgovern.spring.settings.LegacySettings;
 import io.ssgovern.spring.settings.SettingWarnings;
 import io.ssgovern.spring.settings.Settings;
+import io.ssgovern.spring.settings.StartupException;
 import io.ssgovern.spring.tracing.TracingAgent;
 import java.io.IOException;
 import java.time.Duration;
@@ -217,7 +218,9 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   /** Registers, now or when a node answers. Throws IllegalStateException if a node rejects it. */
   void join() {
     if (instance.getServiceId().isEmpty()) {
-      throw new IllegalStateException("set spring.application.name, or ssgovern.register=false");
+      throw new StartupException(
+          "cannot register without a name: set spring.application.name",
+          "Name the service, or set ssgovern.register=false in a process that only makes calls.");
     }
     // The first request must find the lanes that it may enter.
     follower.own.awaitReady();
@@ -261,7 +264,10 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       if (isFirst && isRejected) {
         isWanted = false;
         path = wasRegistered ? path : null;
-        throw new IllegalStateException("ss-govern rejects this instance: " + e.getMessage(), e);
+        throw new StartupException(
+            "ss-govern rejects this instance: " + e.getMessage(),
+            "Correct the settings under ssgovern. `ss-govern access grant SERVICE` creates a token"
+                + " that may register.");
       } else if (e.getClass() != failure && isRejected) {
         LOG.error("ss-govern rejects this instance, so it receives no calls: " + e.getMessage());
       } else if (e.getClass() != failure) {

@@ -46,7 +46,8 @@ final class Meters {
   private static final Pattern OF_FRAMEWORKS =
       Pattern.compile(
           "(jvm|process|system|disk|http[.](server|client)|logback|log4j2|tomcat|jetty|undertow"
-              + "|application[.](ready|started)|spring|loadbalancer|reactor|dubbo|kafka)[.]");
+              + "|application[.](ready|started)|spring|loadbalancer|reactor|dubbo|kafka"
+              + "|ssgovern)[.]");
 
   private final MeterRegistry registry;
   private final Delivery delivery;

@@ -74,11 +74,12 @@ public final class Facts {
 
     /**
      * Returns the same request, whose path also fits the patterns of the controller that it
-     * reaches. Spring ignores the context path and each {@code ;parameter}, and Spring 5 a closing
-     * slash.
+     * reaches. Spring ignores the context path and each {@code ;parameter}, Spring 5 a closing
+     * slash, and the Ant matcher repeated slashes.
      */
     public Message mapped(String contextPath) {
       String inner = path.indexOf(';') < 0 ? path : PARAMETER.matcher(path).replaceAll("");
+      inner = inner.contains("//") ? inner.replaceAll("/+", "/") : inner;
       inner = inner.startsWith(contextPath) ? inner.substring(contextPath.length()) : inner;
       inner =
           inner.length() > 1 && inner.endsWith("/")

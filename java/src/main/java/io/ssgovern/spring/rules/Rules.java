@@ -190,6 +190,9 @@ public final class Rules {
   /** Whether the node has sent the rules of the mode full, which brings the SDK's defaults. */
   public final boolean isFull;
 
+  /** The ids of these rules, of all kinds. */
+  public final List<String> ids = new ArrayList<>();
+
   /** Why rules are skipped. A rule without one of its conditions would match too much. */
   public final List<String> faults = new ArrayList<>();
 
@@ -292,6 +295,7 @@ public final class Rules {
       try {
         if (nowMs < untilMs) {
           found.add(read.apply(rule));
+          ids.add(rule.text("id"));
           endsMs = Math.min(endsMs, untilMs);
         }
       } catch (IllegalArgumentException e) {

@@ -115,6 +115,10 @@ public final class SentinelSetup {
           context.getBeanProvider(Nodes.class).ifAvailable(this::checkRights);
           warnings.forEach(LogFactory.getLog(SentinelSetup.class)::warn);
         };
+    if (Boolean.getBoolean("spring.aot.processing")) {
+      // Spring cannot generate code for a supplier, and the built application runs this again.
+      return;
+    }
     // Defined before Sentinel's beans, so it runs before they start the data sources.
     ((BeanDefinitionRegistry) context.getBeanFactory())
         .registerBeanDefinition(

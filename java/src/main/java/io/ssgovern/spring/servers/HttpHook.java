@@ -38,8 +38,9 @@ abstract class HttpHook extends ServerHook {
             .bind("management.endpoints.web.base-path", String.class)
             .orElse("/actuator");
     base = base.replaceAll("/$", "");
-    // No segment may have a dot, by which a path could lead elsewhere.
-    String paths = Pattern.quote(base.isEmpty() ? "/health" : base) + "(/[\\w-]+)*|/livez|/readyz";
+    // No segment may be `.` or `..`, by which a path could lead elsewhere.
+    String paths =
+        Pattern.quote(base.isEmpty() ? "/health" : base) + "(/[\\w-][\\w.-]*)*|/livez|/readyz";
     management = ClassUtils.isPresent(ACTUATOR, null) ? Pattern.compile(paths) : null;
   }
 

@@ -2,16 +2,19 @@ package io.ssgovern.spring.settings;
 
 import java.util.HashMap;
 import java.util.Map;
+import java.util.stream.Collectors;
 import java.util.stream.Stream;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
 import org.springframework.cloud.client.loadbalancer.LoadBalancerLifecycle;
 import org.springframework.core.env.ConfigurableEnvironment;
 import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.PropertySource;
 import org.springframework.util.ClassUtils;
 
 /** Replaces some of Spring's defaults. Any setting of the application overrides these. */
 public final class SpringDefaults implements BeanFactoryPostProcessor {
+  public static final String NEVER_REFRESHABLE = "spring.cloud.refresh.never-refreshable";
   public static final String HIKARI = "com.zaxxer.hikari.HikariDataSource";
 
   /** The class of the connection pool that Spring leaves alone in a refresh. */
@@ -36,15 +39,37 @@ public final class SpringDefaults implements BeanFactoryPostProcessor {
     }
     // Spring knows the pool by its class. Once a library such as datasource-micrometer has wrapped
     // it, Spring tries to bind it again, and every refresh fails. So name its beans too.
-    if (ClassUtils.isPresent(pool, beans.getBeanClassLoader())) {
-      Class<?> type = ClassUtils.resolveClassName(pool, beans.getBeanClassLoader());
-      String names = String.join(",", beans.getBeanNamesForType(type, true, false));
-      if (!names.isEmpty()) {
-        defaults.put("spring.cloud.refresh.never-refreshable", pool + "," + names);
-      }
+    String[] pools =
+        ClassUtils.isPresent(pool, beans.getBeanClassLoader())
+            ? beans.getBeanNamesForType(
+                ClassUtils.resolveClassName(pool, beans.getBeanClassLoader()), true, false)
+            : new String[0];
+    if (pools.length > 0) {
+      defaults.put(NEVER_REFRESHABLE, pool + "," + String.join(",", pools));
     }
-    ConfigurableEnvironment environment =
-        beans.getBean("environment", ConfigurableEnvironment.class);
-    environment.getPropertySources().addLast(new MapPropertySource("ssGovernDefaults", defaults));
+    PropertySource<?> source =
+        new MapPropertySource("ssGovernDefaults", defaults) {
+          @Override
+          public Object getProperty(String name) {
+            Object value = super.getProperty(name);
+            return value != null && NEVER_REFRESHABLE.equals(name)
+                ? value + wrappersOf(pools, beans)
+                : value;
+          }
+        };
+    beans
+        .getBean("environment", ConfigurableEnvironment.class)
+        .getPropertySources()
+        .addLast(source);
+  }
+
+  /** Spring Cloud 2021 knows only the names of classes, and a wrapper's is known only later. */
+  private String wrappersOf(String[] pools, ConfigurableListableBeanFactory beans) {
+    return Stream.of(pools)
+        .filter(beans::containsSingleton)
+        .map(each -> beans.getSingleton(each).getClass().getName())
+        .filter(each -> !each.equals(pool))
+        .map(each -> "," + each)
+        .collect(Collectors.joining());
   }
 }

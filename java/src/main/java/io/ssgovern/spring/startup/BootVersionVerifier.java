@@ -1,5 +1,6 @@
 package io.ssgovern.spring.startup;
 
+import io.ssgovern.spring.settings.StartupException;
 import org.springframework.context.ApplicationContextInitializer;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.util.ClassUtils;
@@ -11,9 +12,9 @@ final class BootVersionVerifier
   public void initialize(ConfigurableApplicationContext context) {
     String since27 = "org.springframework.boot.autoconfigure.AutoConfiguration";
     if (!ClassUtils.isPresent(since27, context.getClassLoader())) {
-      throw new IllegalStateException(
-          "ss-govern's starter needs Spring Boot 2.7 or later; with an older one, keep the Nacos"
-              + " or Eureka starter and point it at the nodes");
+      throw new StartupException(
+          "ss-govern's starter needs Spring Boot 2.7 or later",
+          "Upgrade Spring Boot, or keep the Nacos or Eureka starter and point it at the nodes.");
     }
   }
 }

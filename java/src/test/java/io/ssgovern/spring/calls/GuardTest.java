@@ -107,6 +107,11 @@ class GuardTest {
   }
 
   @Test
+  void repeatedSlashesDoNotHideTheMappedPath() {
+    assertEquals("/stock/a", facts("//shop//stock///a", "/shop").message.mappedPath());
+  }
+
+  @Test
   void removedLimitReleasesItsQueue() {
     Guard guard =
         runtime.guard(

@@ -30,6 +30,7 @@ import org.junit.jupiter.api.BeforeEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 import org.springframework.beans.factory.annotation.Value;
+import org.springframework.boot.SpringApplication;
 import org.springframework.boot.SpringBootVersion;
 import org.springframework.boot.autoconfigure.AutoConfigurationPackages;
 import org.springframework.boot.context.config.ConfigDataEnvironmentPostProcessor;
@@ -37,14 +38,19 @@ import org.springframework.boot.context.properties.ConfigurationProperties;
 import org.springframework.boot.context.properties.EnableConfigurationProperties;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
 import org.springframework.boot.env.RandomValuePropertySource;
+import org.springframework.boot.logging.LogLevel;
+import org.springframework.boot.logging.LoggingSystem;
 import org.springframework.cloud.autoconfigure.ConfigurationPropertiesRebinderAutoConfiguration;
 import org.springframework.cloud.autoconfigure.RefreshAutoConfiguration;
 import org.springframework.cloud.context.config.annotation.RefreshScope;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
+import org.springframework.core.env.EnumerablePropertySource;
 import org.springframework.core.env.MapPropertySource;
+import org.springframework.core.env.PropertySource;
 import org.springframework.core.env.StandardEnvironment;
 import org.springframework.scheduling.concurrent.CustomizableThreadFactory;
+import org.springframework.util.Assert;
 import org.springframework.util.StreamUtils;
 
 /** Which items a start uses, and which versions a refresh accepts. Real nodes are in compat. */
@@ -129,6 +135,56 @@ class ImportTest {
     }
   }
 
+  /** Its setters write static fields, as those of many applications do. */
+  @ConfigurationProperties("upload")
+  public static class Upload {
+    static String path;
+    static final List<String> SEEN = new ArrayList<>();
+
+    public void setPath(String path) {
+      Upload.path = path;
+      SEEN.add(path);
+    }
+
+    public void setLimit(int limit) {}
+  }
+
+  /** Code sets its sender, and it has a list that readers may hold. */
+  public static class Mail {
+    private String sender;
+    private List<String> hosts = new ArrayList<>();
+
+    public void setSender(String sender) {
+      this.sender = sender;
+    }
+
+    public List<String> getHosts() {
+      return hosts;
+    }
+
+    public void setHosts(List<String> hosts) {
+      this.hosts = hosts;
+    }
+  }
+
+  @EnableConfigurationProperties(Upload.class)
+  static class Habits {
+    @Bean
+    @ConfigurationProperties("mail")
+    Mail mail() {
+      Mail mail = new Mail();
+      mail.setSender("by code");
+      return mail;
+    }
+
+    @Bean
+    @RefreshScope
+    Runnable fragile(@Value("${breaks:false}") boolean breaks) {
+      Assert.state(!breaks, "broken");
+      return () -> {};
+    }
+  }
+
   @EnableConfigurationProperties(Frozen.class)
   static class WithFrozen {}
 
@@ -195,6 +251,12 @@ class ImportTest {
   }
 
   private ImportedItems load(String imports, Object... properties) {
+    prepare(imports, properties);
+    new ItemLoader(0).load(environment);
+    return ImportedItems.of(environment);
+  }
+
+  private void prepare(String imports, Object... properties) {
     Map<String, Object> all = Json.object(properties);
     Path file = cache.resolve("application.properties");
     assertDoesNotThrow(() -> Files.write(file, singleton("spring.config.import=" + imports)));
@@ -206,8 +268,6 @@ class ImportTest {
     ConfigurationPropertySources.attach(environment);
     RandomValuePropertySource.addToEnvironment(environment);
     ConfigDataEnvironmentPostProcessor.applyTo(environment);
-    new ItemLoader(0).load(environment);
-    return ImportedItems.of(environment);
   }
 
   private String failure(String imports) {
@@ -225,6 +285,7 @@ class ImportTest {
     publish("a.yaml", content);
     final ImportedItems imports = load("ssgovern:a.yaml,optional:ssgovern:b.yaml", properties);
     context.setEnvironment(environment);
+    context.getBeanFactory().registerSingleton("advisor", Rebinder.advisor());
     context.register(
         Beans.class,
         RefreshAutoConfiguration.class,
@@ -393,6 +454,125 @@ class ImportTest {
     context.register(WithFrozen.class);
     start("{banner: hi, frozen.colour: red}");
     assertHas("restart to apply frozen.colour", change("{banner: hi, frozen.colour: tan}").warning);
+  }
+
+  @Test
+  void rejectedVersionsLeaveStaticFieldsAlone() throws IOException {
+    context.register(Habits.class);
+    Upload.path = "default";
+    Upload.SEEN.clear();
+    start("{banner: hi}");
+    assertHas(
+        "pool.size is no valid int",
+        change("{banner: hi, upload.path: a, pool.size: x}").rejection);
+    assertHas(
+        "upload.limit is no valid int",
+        change("{banner: hi, upload: {path: a, limit: x}}").rejection);
+    assertEquals("default []", Upload.path + " " + Upload.SEEN);
+    ItemPoll.Report undone = change("{banner: hi, upload.path: a, breaks: true}");
+    assertHas("its refresh failed", undone.rejection);
+    assertEquals("default", Upload.path + undone.warning);
+    assertEquals("", change("{banner: hi, upload.path: b}").rejection);
+    assertEquals("b", Upload.path);
+    assertHas("the removal of upload.path", change("{banner: hi}").warning);
+  }
+
+  @Test
+  void readersKeepTheirListsAndCodeKeepsItsValues() throws IOException {
+    context.register(Habits.class);
+    Pool pool = start("{banner: hi, pool.size: 1, mail.hosts: [a, b]}");
+    Mail mail = context.getBean(Mail.class);
+    final List<String> held = mail.getHosts();
+    pool.setSize(9);
+    change("{banner: hi, pool.size: 1, mail.hosts: [c]}");
+    assertEquals(
+        "[a, b] [c] by code 9", held + " " + mail.hosts + " " + mail.sender + " " + pool.size);
+  }
+
+  @Test
+  void itemsWorkBehindWrappers() throws IOException {
+    context.addBeanFactoryPostProcessor(
+        beans -> environment.getPropertySources().forEach(ImportTest.this::wrap));
+    Pool pool = start("{banner: hi, pool.size: ENC(1)}");
+    assertEquals(1, pool.size);
+    ItemPoll.Report report = change("{banner: hi, pool.size: ENC(2)}");
+    assertEquals("2", pool.size + report.rejection + report.warning);
+    assertEquals(
+        "a library cannot decrypt or decode pool.size",
+        change("{banner: hi, pool.size: ENC()}").rejection);
+    assertEquals(2, pool.size);
+  }
+
+  /** Replaces a source of the starter as Jasypt does. The real one is in compat. */
+  private void wrap(PropertySource<?> own) {
+    if (!own.getName().startsWith("ssgovern")) {
+      return;
+    }
+    PropertySource<?> wrapper =
+        new EnumerablePropertySource<Object>(own.getName(), own.getSource()) {
+          @Override
+          public String[] getPropertyNames() {
+            return source instanceof Map
+                ? ((Map<?, ?>) source).keySet().stream().map(String::valueOf).toArray(String[]::new)
+                : new String[0];
+          }
+
+          @Override
+          public Object getProperty(String key) {
+            Object value = own.getProperty(key);
+            Assert.state(!"ENC()".equals(value), "cannot decrypt");
+            return value == null ? null : value.toString().replaceAll("ENC[(](.*)[)]", "$1");
+          }
+        };
+    environment.getPropertySources().replace(wrapper.getName(), wrapper);
+  }
+
+  @Test
+  void jsonMayHaveTabsAndEscapedSlashes() {
+    publish("a.json", "{\n\t\"url\":\t\"a\\/b\\\\/c\",\n\t\"id\": 9007199254740993\n}");
+    load("ssgovern:a.json");
+    assertEquals("a/b\\/c 9007199254740993", environment.resolvePlaceholders("${url} ${id}"));
+  }
+
+  @Test
+  void removedLevelsReturnToThoseOfTheLoggingFile() throws IOException {
+    LoggingSystem logging = LoggingSystem.get(getClass().getClassLoader());
+    context.getBeanFactory().registerSingleton("logging", logging);
+    logging.setLogLevel("noisy", LogLevel.WARN);
+    start("{banner: hi}");
+    change("{banner: hi, logging.level.noisy: debug}");
+    change("{banner: hi, logging.level.noisy: info}");
+    assertEquals(LogLevel.INFO, logging.getLoggerConfiguration("noisy").getConfiguredLevel());
+    change("{banner: hi}");
+    assertEquals(LogLevel.WARN, logging.getLoggerConfiguration("noisy").getConfiguredLevel());
+  }
+
+  @Test
+  void postProcessorsSeeItemsAndMayChooseOthers() {
+    publish("a.yaml", "title: first");
+    ItemLoader loader = new ItemLoader(0);
+    SpringApplication application = new SpringApplication();
+    application.setListeners(singleton(loader));
+    prepare("ssgovern:a.yaml");
+    ItemLoader.loadEarly(environment, application);
+    assertEquals("first", environment.getProperty("title"));
+    publish("a.yaml", "title: second");
+    loader.load(environment);
+    assertEquals("first", environment.getProperty("title"));
+
+    prepare("ssgovern:a.yaml");
+    ItemLoader.loadEarly(environment, application);
+    assertNull(environment.getProperty("title"), "Spring Cloud's own refresh must load no item");
+
+    application.setListeners(singleton(loader = new ItemLoader(0)));
+    ItemLoader.loadEarly(environment, application);
+    publish("a.yaml", "title: of another namespace");
+    environment
+        .getPropertySources()
+        .addLast(new MapPropertySource("company", Json.object("ssgovern.namespace", "prod")));
+    loader.load(environment);
+    assertEquals("of another namespace", environment.getProperty("title"));
+    assertHas("loaded again", ImportedItems.of(environment).startWarning);
   }
 
   @Test

@@ -25,10 +25,13 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Future;
 import java.util.function.Supplier;
 import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.aop.interceptor.ExposeInvocationInterceptor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
+import org.springframework.boot.test.system.CapturedOutput;
+import org.springframework.boot.test.system.OutputCaptureExtension;
 import org.springframework.core.PriorityOrdered;
 import org.springframework.util.ReflectionUtils;
 import reactor.core.Disposable;
@@ -174,10 +177,12 @@ class GuardedTest extends Fixture {
   }
 
   @Test
-  void basicModeLeavesBeansAsTheyAre() {
+  @ExtendWith(OutputCaptureExtension.class)
+  void basicModeLeavesBeansAsTheyAreAndSaysSo(CapturedOutput log) {
     context.register(Store.class, GuardsAutoConfiguration.class);
     start();
     assertSame(Store.class, context.getBean(Store.class).getClass());
+    assertTrue(log.getAll().contains("has no effect: it needs ssgovern.mode=full"));
   }
 
   @ParameterizedTest

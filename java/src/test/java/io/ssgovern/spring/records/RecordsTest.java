@@ -217,6 +217,12 @@ class RecordsTest {
     assertEquals(Arrays.asList(5, 1, 1), sampled);
   }
 
+  @Test
+  void longStatesAreShortenedByWholeEntries() {
+    String state = String.join(",", Collections.nCopies(100, "key=value"));
+    assertEquals(state.substring(0, 509), Trace.parse("00" + IDS + "01", state).state);
+  }
+
   @ParameterizedTest
   @ValueSource(strings = {"00" + IDS + "01", "00" + IDS + "02", "cc" + IDS + "01-later"})
   void validParentIsContinuedAlsoByGatewaysThatForwardIt(String header) {

@@ -261,7 +261,7 @@ class ApplicationTest extends Fixture {
   }
 
   @ParameterizedTest
-  @CsvSource({"ful,true,ssgovern.mode", "full,false,remove ssgovern.timeouts-and-retries"})
+  @CsvSource({"ful,true,ssgovern.mode", "full,false,contradicts ssgovern.timeouts-and-retries"})
   void mistakenModeStopsTheStart(String mode, String timeouts, String named) {
     Exception error =
         assertThrows(

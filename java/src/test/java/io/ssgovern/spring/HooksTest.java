@@ -1,0 +1,132 @@
+package io.ssgovern.spring;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import io.ssgovern.spring.balancer.Balancer;
+import io.ssgovern.spring.balancer.Endpoint;
+import io.ssgovern.spring.calls.Target;
+import io.ssgovern.spring.clients.Statuses;
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.startup.StartupFailureAnalyzer;
+import java.util.ArrayList;
+import java.util.Collections;
+import java.util.List;
+import org.junit.jupiter.api.AfterEach;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.Timeout;
+import org.springframework.boot.autoconfigure.AutoConfigurations;
+import org.springframework.boot.diagnostics.FailureAnalysis;
+import org.springframework.boot.test.context.runner.ReactiveWebApplicationContextRunner;
+import org.springframework.cloud.client.loadbalancer.DefaultResponse;
+import org.springframework.cloud.gateway.filter.GatewayFilterChain;
+import org.springframework.cloud.gateway.filter.GlobalFilter;
+import org.springframework.cloud.gateway.support.ServerWebExchangeUtils;
+import org.springframework.context.ApplicationContext;
+import org.springframework.http.server.reactive.ServerHttpRequest;
+import org.springframework.http.server.reactive.ServerHttpRequestDecorator;
+import org.springframework.http.server.reactive.ServerHttpResponse;
+import org.springframework.mock.http.server.reactive.MockServerHttpRequest;
+import org.springframework.mock.web.server.MockServerWebExchange;
+import org.springframework.web.server.ServerWebExchange;
+import org.springframework.web.server.WebFilter;
+import org.springframework.web.server.WebFilterChain;
+import reactor.core.publisher.Mono;
+
+/** Each hook, as its auto-configuration creates it, obeys the rules that a node sends. */
+@Timeout(120)
+class HooksTest {
+  private final FakeNode node = new FakeNode(1, "127.0.0.1", 0);
+  private final ReactiveWebApplicationContextRunner basic =
+      new ReactiveWebApplicationContextRunner()
+          .withConfiguration(AutoConfigurations.of(SsGovernAutoConfiguration.class))
+          .withPropertyValues(
+              "ssgovern.server=127.0.0.1:" + node.port(),
+              "ssgovern.cache-dir=",
+              "ssgovern.report.enabled=false",
+              "spring.application.name=web");
+  private final ReactiveWebApplicationContextRunner full =
+      basic.withPropertyValues("ssgovern.mode=full");
+
+  @AfterEach
+  void stop() {
+    node.close();
+  }
+
+  /** Returns the status with which the application's filter ends a request. */
+  private static int statusOf(ApplicationContext context, String path) {
+    MockServerWebExchange exchange = MockServerWebExchange.from(MockServerHttpRequest.get(path));
+    WebFilterChain handler =
+        served -> Mono.fromRunnable(() -> served.getResponse().setRawStatusCode(204));
+    context.getBean("ssGovernWebFluxHook", WebFilter.class).filter(exchange, handler).block();
+    return Statuses.reader(ServerHttpResponse.class, "getRawStatusCode", "getStatusCode")
+        .applyAsInt(exchange.getResponse());
+  }
+
+  @Test
+  void theServersHookRefusesWhatExceedsItsLimit() {
+    full.run(
+        context -> {
+          Object answer = Json.object("status", 429, "headers", Json.object(), "body", "");
+          Object rate = Json.object("calls", 1, "burst", 1, "per_s", 86_400);
+          Object limit =
+              Json.object(
+                  "id", "web.limit#1", "at", "callee", "rate", rate, "wait_s", 0, "answer", answer);
+          Object rules = Json.object("full", true, "limits", Collections.singletonList(limit));
+          Object own =
+              Json.object("service", "web", "own", true, "tag", "scripted", "rules", rules);
+          node.script.add(Json.object("services", Collections.singletonList(own)));
+          Fixture.waitUntil(context.getBean(Follower.class).own.callee().guard::hasLimits);
+          assertEquals(204, statusOf(context, "/"));
+          assertEquals(429, statusOf(context, "/"));
+        });
+  }
+
+  /** Regression: with Spring Security on Boot 3.3.5, a mutated request's headers are read-only. */
+  @Test
+  void theGatewaysHookAddsHeadersWithoutMutatingTheRequest() {
+    ServerHttpRequest frozen =
+        new ServerHttpRequestDecorator(
+            MockServerHttpRequest.get("/").header("service-lane", "claimed").build()) {
+          @Override
+          public ServerHttpRequest.Builder mutate() {
+            throw new UnsupportedOperationException();
+          }
+        };
+    ServerWebExchange exchange =
+        MockServerWebExchange.from(MockServerHttpRequest.get("/")).mutate().request(frozen).build();
+    Target.Instance instance =
+        new Target.Instance("i", "127.0.0.1", 1, 1, true, "", Collections.emptyMap());
+    Endpoint chosen =
+        new Endpoint("orders", instance, Collections.singletonMap("service-lane", "gray"));
+    exchange
+        .getAttributes()
+        .put(
+            ServerWebExchangeUtils.GATEWAY_LOADBALANCER_RESPONSE_ATTR, new DefaultResponse(chosen));
+    List<String> lanes = new ArrayList<>();
+    GatewayFilterChain rest =
+        sent ->
+            Mono.fromRunnable(
+                () ->
+                    lanes.addAll(
+                        Balancer.valuesOf(sent.getRequest().getHeaders(), "service-lane")));
+    basic.run(
+        context ->
+            context
+                .getBean("ssGovernGatewayHook", GlobalFilter.class)
+                .filter(exchange, rest)
+                .block());
+    assertEquals(Collections.singletonList("gray"), lanes);
+  }
+
+  @Test
+  void contradictorySettingsAreExplainedWithAnAction() {
+    full.withPropertyValues("ssgovern.timeouts-and-retries=false")
+        .run(
+            context -> {
+              FailureAnalysis analysis =
+                  new StartupFailureAnalyzer().analyze(context.getStartupFailure());
+              assertEquals("Remove that setting, or use the mode basic.", analysis.getAction());
+            });
+  }
+}

@@ -1,0 +1,81 @@
+package io.ssgovern.spring.actuator;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
+
+import io.micrometer.core.instrument.MeterRegistry;
+import io.micrometer.core.instrument.search.RequiredSearch;
+import io.micrometer.core.instrument.simple.SimpleMeterRegistry;
+import io.ssgovern.spring.Fixture;
+import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.json.Json;
+import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.settings.Settings;
+import java.io.IOException;
+import java.lang.reflect.Field;
+import java.nio.charset.StandardCharsets;
+import java.nio.file.Files;
+import java.nio.file.Paths;
+import java.util.Arrays;
+import java.util.Collections;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Set;
+import java.util.TreeSet;
+import org.junit.jupiter.api.Test;
+
+/** What Spring's tools see of the starter. The endpoint runs with a real Actuator in compat. */
+class ActuatorTest extends Fixture {
+  private void publish(Object... limits) {
+    Map<String, Object> own =
+        Json.object("service", "web", "own", true, "tag", "scripted" + limits.length);
+    own.put("rules", Json.object("full", true, "limits", Arrays.asList(limits)));
+    node.script.add(Json.object("services", Collections.singletonList(own)));
+  }
+
+  @Test
+  void limitsHaveMetersWhileTheyAreInForce() throws InterruptedException {
+    start("ssgovern.mode", "full", "ssgovern.report.enabled", false);
+    Follower follower = context.getBean(Follower.class);
+    MeterRegistry registry = new SimpleMeterRegistry();
+    new RuleMeters(follower).bindTo(registry);
+    Object rate = Json.object("calls", 1, "burst", 1, "per_s", 86_400);
+    Object answer = Json.object("status", 429, "headers", Json.object(), "body", "");
+    publish(
+        Json.object(
+            "id", "web.limit#1", "at", "callee", "rate", rate, "wait_s", 0, "answer", answer));
+    waitUntil(() -> registry.getMeters().size() == 2);
+    for (int calls = 0; calls < 3; calls++) {
+      follower.own.callee().guard.begin(CallContext.factsOf(Facts.Message.NONE, "")).end(200, null);
+    }
+    RequiredSearch calls =
+        registry
+            .get("ssgovern.limit.calls")
+            .tags("service", "web", "side", "incoming", "rule", "web.limit#1");
+    assertEquals(2, calls.tag("outcome", "refused").functionCounter().count());
+    publish();
+    waitUntil(() -> registry.getMeters().isEmpty());
+  }
+
+  @Test
+  void everyPropertyIsDescribedForIdes() throws IOException {
+    byte[] file =
+        Files.readAllBytes(Paths.get("target/classes/META-INF/spring-configuration-metadata.json"));
+    Set<String> described = new TreeSet<>();
+    for (Json each :
+        Json.parse(new String(file, StandardCharsets.UTF_8)).get("properties").list(any -> any)) {
+      assertFalse(each.text("description").isEmpty(), each.text("name"));
+      described.add(each.text("name"));
+    }
+    Set<String> expected = new TreeSet<>();
+    Settings.OF_REPORTS.forEach(each -> expected.add("ssgovern.report." + each));
+    for (Field each : SsGovernProperties.class.getDeclaredFields()) {
+      expected.add(
+          "ssgovern." + each.getName().replaceAll("[A-Z]", "-$0").toLowerCase(Locale.ROOT));
+    }
+    described.removeIf(each -> each.startsWith("management."));
+    assertEquals(expected, described);
+  }
+}
