@@ -106,6 +106,20 @@ starter() {
         mvn -q -B -f java checkstyle:check test
 }
 
+# `make test` must need only Python, so it runs the starter's tests only if it can.
+starter_if_possible() {
+    if command -v javac >/dev/null && command -v mvn >/dev/null; then
+        starter
+    else
+        echo "==> left out: the Spring starter's tests, which need a JDK and Maven"
+    fi
+}
+
+# The starter's tests mostly wait, and the simulations have no real-time deadlines.
+first_seeds() {
+    seeds 0-5
+}
+
 # This is no part of `lint`, because `make test` must not need npm.
 assets() {
     stage "lint: format of CSS and JavaScript (Prettier)" quietly scripts/format_web.sh assets --check
@@ -187,7 +201,6 @@ virtual_time() {
 before_rest() {
     collection
     assets
-    starter
 }
 
 # One area's tests of every tier. Its files share the workers, so that no core waits for a tier.
@@ -197,6 +210,7 @@ area() {
     # shellcheck disable=SC2086
     tests "$1" "the area $1" "$bin/pytest" -n "$((workers + 1))" --dist loadfile \
         --timeout 3000 $files
+    [[ $1 != [Ss]pring ]] || starter_if_possible
     if "$bin/python" scripts/areas.py --compat "$1" >/dev/null 2>&1; then
         echo "==> for its tests with other projects' programs, run: make compat AREA=$1"
     fi
@@ -218,7 +232,7 @@ case $target in
         concurrently before_tests types
         fast
         smoke
-        seeds 0-5
+        concurrently first_seeds starter_if_possible
         ;;
     rest)
         concurrently compiled before_rest
