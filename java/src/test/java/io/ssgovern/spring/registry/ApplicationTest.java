@@ -60,7 +60,7 @@ class ApplicationTest extends Fixture {
     "nacos,SS_GOVERN_GRACE_PERIOD,10,1",
     "nacos,ssgovern.drain-pause,0s,0"
   })
-  void aStopOutlastsOtherCallersCachesButNotTheGracePeriod(
+  void stopOutlastsOtherCallersCachesButNotTheGracePeriod(
       String port, String name, String value, long pauseS) {
     node.unconfirmedPorts = Collections.singletonList(port);
     start("ssgovern.port", 80, "ssgovern.drain-pause", null, name, value);
