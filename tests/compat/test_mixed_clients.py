@@ -49,7 +49,7 @@ class Company:
         )
         self.callers = {kind: self.start("orders", kind, "v1") for kind in ("nacos", "starter")}
 
-    def start(self, application: str, kind: str, version: str) -> Program:
+    def start(self, application: str, kind: str, version: str, *settings: str) -> Program:
         nacos, built = f"127.0.0.1:{self._nacos}", BUILT / f"mixed-{kind}"
         home = self.spring.site.path / f"home-{len(self.spring.programs)}"
         of_kind = {
@@ -68,6 +68,7 @@ class Company:
             "dubbo.provider.warmup=0",
             *("seata.enabled=false", "spring.cloud.sentinel.enabled=false"),
             "spring.cloud.nacos.config.import-check.enabled=false",
+            *settings,
             NAME=version,
         )
 
@@ -95,9 +96,7 @@ class Company:
         wait_until(lambda: words in " ".join(status().split()), status, START_S)
 
 
-@pytest.fixture(
-    scope="module", params=[("DUBBO_GROUP", "all"), ("DEFAULT_GROUP", "instance")], ids="-".join
-)
+@pytest.fixture(params=[("DUBBO_GROUP", "all"), ("DEFAULT_GROUP", "instance")], ids="-".join)
 def company(request: pytest.FixtureRequest) -> Iterator[Company]:
     """Dubbo registers in a group of its own or in the service's, with or without its interfaces."""
     with spring_site() as spring:
@@ -143,3 +142,14 @@ def test_each_step_holds_for_feign_and_dubbo_and_a_stop_loses_no_call(company: C
         assert "more for the callers at [nacos]" in new.stop()
         for each in traffic:
             each.goes_on()
+
+
+def test_a_provider_is_in_the_lane_of_its_http_port(company: Company) -> None:
+    """It gets ordinary Dubbo calls only while no rule makes its label a lane."""
+    company.start("stock", "starter", "v1")
+    company.start("stock", "nacos", "dev", "spring.cloud.nacos.discovery.metadata.lane=gray")
+    for kind in company.callers:
+        wait_until(lambda kind=kind: company.share("dev", kind, "dubbo", 20), seconds=START_S)
+        wait_until(lambda kind=kind: company.share("v1", kind, "dubbo", 20), seconds=START_S)
+    company.spring.site.apply("{kind: lane, name: gray}")
+    company.check("dev", 0, _FOLLOWING)

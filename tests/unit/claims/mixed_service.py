@@ -64,6 +64,7 @@ class MixedService:
         stated = {"dubbo.endpoints": json.dumps([{"port": dubbo, "protocol": "dubbo"}])}
         if kind == "starter":
             stated["application.version"] = version
+            stated |= {name: each for name, each in labels.items() if name == "lane"}
             await self._registry.register(
                 self.name, host=host, port=web, version=version, metadata=labels
             )

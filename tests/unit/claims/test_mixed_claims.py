@@ -20,9 +20,9 @@ import httpx
 import pytest
 from claim_site import Site, eventually, with_site
 from mixed_service import Layout, MixedService
-from obeying import NacosListener, Run, Sdk, StarterImport
+from obeying import NacosListener, NacosSubscriber, Run, Sdk, StarterImport
 from support.forked import run_forked
-from support.nacos_clients import nacos_port
+from support.nacos_clients import connected, nacos_port
 from support.ports import free_port
 from support.processes import NodeProcess
 from support.waiting import wait_until
@@ -105,6 +105,23 @@ def test_dubbo_follows_other_labels_and_later_processes() -> None:
 
         await eventually(has_member, gray)
         assert not (await site.admin.subscribers("stock")).unconfirmed_ports
+
+    with_site(body)
+
+
+@pytest.mark.parametrize("kind", ["nacos", "starter"])
+def test_a_lane_never_takes_an_ordinary_provider_from_its_host(kind: str) -> None:
+    """Ordinary calls would fail. The starter labels its lane, so nothing is in doubt there."""
+
+    async def body(site: Site) -> None:
+        service = service_at(site, "stock", Layout("DUBBO_GROUP", "shared"))
+        await service.start(kind, "v1")
+        await service.start(kind, "v1", lane="gray")
+        await site.http("POST /rules/default", content="{kind: lane, name: gray}")
+        await eventually(lambda: service.rule("stock.tag-router"), service)
+        assert [*(await service.rule("stock.tag-router"))["tags"][0]] == ["name", "match"]
+        [status] = await RuleSurvey(RuleStore(site.admin), 0).of_service("stock")
+        assert any(e.cause == "dubbo-doubtful" for e in status.shortfalls) == (kind == "nacos")
 
     with_site(body)
 
@@ -247,6 +264,7 @@ def test_a_rollout_does_not_go_on_with_ports_that_it_cannot_tell_apart(tmp_path:
 # --- a release to some programs -----------------------------------------------------------
 
 
+@pytest.mark.stage("e2e")
 def test_a_trial_reaches_the_programs_that_followers_names() -> None:
     """Regression: a trial for a Nacos application reached nobody, and all followers had it."""
 
@@ -275,10 +293,46 @@ def test_a_trial_reaches_the_programs_that_followers_names() -> None:
             claim = await publish(10, "nobody")
             assert (claim.is_confirmed, "No running program" in claim.text) == (False, True), claim
 
+            with programs[1].refusing_items():
+                file = site.file("orders.yaml", "n: 11")
+                claim = await site.command(f"config publish {file} --wait 1")
+            assert "1 of 4 rejected it" in claim.text, claim
+
             rule = "{kind: switch, service: orders, rules: [{name: closed, on: %s}]}"
             await site.command(f"rules apply {site.file('r.yaml', rule % 'false')} --wait 60")
             trial = site.file("r.yaml", rule % "true")
             claim = await site.command(f"rules apply {trial} --to nobody --wait 60")
             assert (claim.is_confirmed, "No running program" in claim.text) == (False, True), claim
+
+    with_site(body)
+
+
+def test_a_trial_reaches_a_client_that_is_named_only_by_its_address() -> None:
+    """`followers` shows the only application at that address, with a question mark."""
+
+    async def body(site: Site) -> None:
+        await site.command(f"config publish {site.file('common.yaml', 'n: 1')}")
+        async with (
+            connected(site.ports["nacos"], token=site.token) as naming,
+            NacosListener(site, "common", {}) as listener,
+        ):
+            await naming.register("gateway", 80)
+            assert "gateway (Nacos)?" in (await site.command("config followers common.yaml")).text
+            file = site.file("common.yaml", "n: 2")
+            claim = await site.command(f"config publish {file} --to gateway --wait 60")
+            assert (claim.is_confirmed, await listener.value()) == (True, 2), claim
+
+    with_site(body)
+
+
+def test_a_drain_counts_no_node_among_the_subscribers_that_know() -> None:
+    """Regression: it counted the node in place of the Nacos clients, which confirm nothing."""
+
+    async def body(site: Site) -> None:
+        await site.command(f"config publish {site.file('orders.yaml', 'n: 1')}")
+        await site.admin.register("orders", host="127.0.0.1", port=1)
+        async with Sdk(site, "orders", {}), NacosSubscriber(site, "orders", {}):
+            claim = await site.command("drain orders 127.0.0.1:1 --wait 60")
+        assert "1 subscriber knows" in claim.text, claim
 
     with_site(body)

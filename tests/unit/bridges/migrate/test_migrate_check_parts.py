@@ -12,7 +12,7 @@ from typing import Any, cast
 import pytest
 
 from ssgovern.bridges.migrate.check.comparison import lasting
-from ssgovern.bridges.migrate.check.report import Observation, SideClient, _client_lines
+from ssgovern.bridges.migrate.check.report import Observation, SideClient, _client_lines, by_kind
 from ssgovern.bridges.migrate.nacos.check.access_log import AccessLog
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.protocols.nacos.http.routes import dialect_of
@@ -128,3 +128,12 @@ def test_the_most_used_versions_are_shown() -> None:
     rare = [SideClient("a", f"rare-{n}", True, (f"10.0.0.{n}",)) for n in range(9)]
     usual = [SideClient(f"z{n}", "usual", True, (f"10.0.1.{n}",)) for n in range(9)]
     assert "usual" in [*_client_lines("Nacos", [*rare, *usual])][1]
+
+
+def test_routes_with_different_remedies_are_not_folded_together() -> None:
+    """Regression: routes of beta releases and instances got the remedy for users."""
+    remedies = ["common"] * 4 + ["users", "other", "other"]
+    found = [
+        Observation("blocker", "route", f"/{n}", "unserved", e) for n, e in enumerate(remedies)
+    ]
+    assert by_kind(found)[4:] == ["/4: unserved; users", "/5 (and 1 more): unserved; other"]

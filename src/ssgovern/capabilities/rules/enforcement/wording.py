@@ -380,9 +380,9 @@ CAUSES = {
         "partly-enforced",
         Text(
             "this Dubbo provider may belong to several processes, of which only some have "
-            "{detail}, so it gets the calls of each",
+            "{detail}, so the rule cannot tell whether to select it",
             "该 Dubbo 提供者可能属于多个进程，其中只有一部分带有 {detail}，"
-            "因此它会收到发给其中任何一个的调用",
+            "因此规则无法判断是否应当选中它",
         ),
         _LABEL_PROVIDERS,
     ),

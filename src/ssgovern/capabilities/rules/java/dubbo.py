@@ -22,7 +22,7 @@ from ssgovern.capabilities.rules.java.expressing import (
     require,
     require_only,
 )
-from ssgovern.capabilities.rules.java.providers import VERSION, Provider, select
+from ssgovern.capabilities.rules.java.providers import VERSION, Provider, Selected, select
 from ssgovern.sdk.rules.language.matching import RANGE, is_literal, split_negated
 from ssgovern.sdk.rules.language.model import (
     CallRule,
@@ -203,16 +203,15 @@ def _labels(labels: Labels) -> list[str]:
     return [term for name, patterns in labels for term in _terms(_parameter(name), patterns)]
 
 
-def _addresses(labels: Labels, providers: Sequence[Provider]) -> list[str]:
-    """Return the addresses that some labels select; none if Dubbo finds them by the labels."""
-    found = select(labels, providers)
+def _addresses(found: Selected) -> list[str]:
+    """Return the addresses of some providers; none if Dubbo finds them by their labels."""
     addresses = {address for each in found.members for address in each.addresses}
     return sorted(filter(_ADDRESS.fullmatch, addresses)) if found.needs_addresses else []
 
 
 def _destination(labels: Labels, providers: Sequence[Provider] = ()) -> str:
     """Return the condition that selects the providers with some labels."""
-    if addresses := _addresses(labels, providers):
+    if addresses := _addresses(select(labels, providers)):
         return f"address = {','.join(addresses)}"
     # A negation misses the providers without a version, but those are selected by address.
     return " & ".join(
@@ -317,7 +316,7 @@ def render_tags(application: str, rules: RuleSet, providers: Sequence[Provider])
     tags: list[Mapping[str, object]] = []
     for rule in rules.lanes:
         if (tag := express(rule, _tag).translation) is not None:
-            addresses = _addresses(rule.members, providers)
+            addresses = _addresses(select(rule.members, providers, is_lane=True))
             tags.append({"name": rule.name, "addresses": addresses} if addresses else tag)
     head = {"key": application, "force": False, "runtime": True}
     return _encoded("v3.0", **head, tags=tags) if tags else None

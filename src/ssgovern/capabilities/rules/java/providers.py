@@ -10,7 +10,7 @@ labels of each.
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.model import Instance
@@ -21,6 +21,8 @@ from ssgovern.sdk.rules.language.model import Labels
 
 VERSION = "application.version"
 """Dubbo's name for our label `version`. Its own `version` is that of an interface."""
+_PAIRED_BY = "version", "lane"
+"""The labels that the starter gives to both ports of a process."""
 
 
 class Provider(NamedTuple):
@@ -43,7 +45,6 @@ class Selected(NamedTuple):
     """The providers that some labels select."""
 
     members: list[Provider]
-    """Includes the doubtful ones, because Dubbo gives an empty side's calls to the others."""
     doubtful: list[Provider]
     needs_addresses: bool
     """Whether Dubbo would select other providers by the labels that it sees."""
@@ -68,6 +69,8 @@ def providers_among(
     for each in rest.values():
         stated = _stated(each, each.metadata.get(VERSION, ""))
         own.append((Provider(each, (each.address,), _visible(each)), stated))
+    if not own:
+        return []
     web = [_stated(e, version_of(e)) for e in listed if not is_of_dubbo(e.metadata)]
     owners = _owners([stated for _, stated in own], web)
     return [
@@ -76,14 +79,19 @@ def providers_among(
     ]
 
 
-def select(labels: Labels, providers: Sequence[Provider]) -> Selected:
-    """Return the providers that a rule means by some labels."""
+def select(labels: Labels, providers: Sequence[Provider], *, is_lane: bool = False) -> Selected:
+    """Return the providers that a rule means by some labels.
+
+    A doubtful provider is on a route's side, because Dubbo gives an empty side's calls to the
+    others. It is not in a lane, because ordinary calls fail if every provider is in one.
+    """
     accepts = compile_labels(labels)
     verdicts = [(each, {*map(accepts, each.possible)}) for each in providers]
+    is_member = all if is_lane else any
     return Selected(
-        [each for each, verdict in verdicts if True in verdict],
+        [each for each, verdict in verdicts if is_member(verdict)],
         [each for each, verdict in verdicts if len(verdict) > 1],
-        any((True in v) != _dubbo_accepts(labels, accepts, e.visible) for e, v in verdicts),
+        any(is_member(v) != _dubbo_accepts(labels, accepts, e.visible) for e, v in verdicts),
     )
 
 
@@ -110,26 +118,41 @@ def _owners(
     providers: Sequence[Mapping[str, str]], web: Sequence[Mapping[str, str]]
 ) -> list[Sequence[Mapping[str, str]]]:
     """Return for each provider the HTTP ports that may belong to its process."""
-
-    def place(labels: Mapping[str, str]) -> tuple[str, str]:
-        return folded(labels["host"]), labels.get("version", "")
-
-    by_place: defaultdict[tuple[str, str], list[Mapping[str, str]]] = defaultdict(list)
+    near: defaultdict[str, list[Mapping[str, str]]] = defaultdict(list)
     for each in web:
-        by_place[place(each)].append(each)
-    # A process whose provider has a version cannot own another provider.
-    taken = Counter(place(each) for each in providers if "version" in each)
-    spare: defaultdict[str, list[Mapping[str, str]]] = defaultdict(list)
-    for (host, version), ports in by_place.items():
-        spare[host] += ports if len(ports) > taken[host, version] else []
+        near[folded(each["host"])].append(each)
+    owners: list[Sequence[Mapping[str, str]]] = [()] * len(providers)
+    on_host: defaultdict[str, list[int]] = defaultdict(list)
+    for index, each in enumerate(providers):
+        on_host[folded(each["host"])].append(index)
+    for host, indexes in on_host.items():
+        for index, kinds in _eliminate(providers, indexes, near[host]):
+            owners[index] = [each for each in near[host] if _kind(each) in kinds]
     # On a machine with several addresses, Dubbo may choose another one than Spring Cloud.
-    hosts = {place(each)[0] for each in providers}
-    far = [each for each in web if place(each)[0] not in hosts]
-    left = Counter(place(each)[1] for each in far)
-    left -= Counter(each[1] for each in taken.elements() if each not in by_place)
-    kinds = {(place(each)[1], each.get("lane", "")) for each in far if place(each)[1] in left}
-    elsewhere = [_present({"version": version, "lane": lane}) for version, lane in sorted(kinds)]
-    return [
-        by_place[place(each)] if "version" in each else spare[place(each)[0]] or elsewhere
-        for each in providers
-    ]
+    far = [each for host, ports in near.items() if host not in on_host for each in ports]
+    unpaired = [index for index, found in enumerate(owners) if not found]
+    for index, kinds in _eliminate(providers, unpaired, far):
+        owners[index] = [_present(dict(zip(_PAIRED_BY, each, strict=True))) for each in kinds]
+    return owners
+
+
+def _eliminate(
+    providers: Sequence[Mapping[str, str]], indexes: Sequence[int], web: Sequence[Mapping[str, str]]
+) -> Iterator[tuple[int, list[tuple[str, ...]]]]:
+    """Yield the kinds of HTTP port that each provider may have.
+
+    The providers that state more choose first, and their ports are lost to the others.
+    """
+    left = Counter(map(_kind, web))
+    for stated in reversed(range(len(_PAIRED_BY) + 1)):
+        free = sorted(+left)
+        for index in indexes:
+            own = _kind(providers[index])
+            if sum(map(bool, own)) == stated:
+                kinds = [e for e in free if all(a in ("", b) for a, b in zip(own, e, strict=True))]
+                left.subtract(kinds if len(kinds) == 1 else ())
+                yield index, kinds
+
+
+def _kind(labels: Mapping[str, str]) -> tuple[str, ...]:
+    return tuple(labels.get(name, "") for name in _PAIRED_BY)
