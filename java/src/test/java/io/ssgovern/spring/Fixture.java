@@ -47,12 +47,15 @@ public abstract class Fixture {
     all.put("loadbalancer.client.name", "orders");
     all.putAll(Json.object(properties));
     context.getEnvironment().getPropertySources().addFirst(new MapPropertySource("test", all));
+    final boolean hasCache = cache.toFile().list().length > 0;
     new AutoSetup().initialize(context);
     context.register(SsGovernAutoConfiguration.class);
     context.refresh();
     Follower follower = context.getBean(Follower.class);
-    // A start would wait some seconds for a poll that fails.
-    assertDoesNotThrow(() -> waitUntil(() -> follower.obstacle().isEmpty() || follower.isCutOff));
+    // A start would wait some seconds for a poll that fails. Ending that wait also ends the use of
+    // the disk cache, so it lasts until the cache has been read.
+    assertDoesNotThrow(
+        () -> waitUntil(() -> follower.obstacle().isEmpty() || follower.isCutOff && !hasCache));
     follower.own.ready.complete(null);
     context.publishEvent(new ApplicationReadyEvent(new SpringApplication(), null, context, null));
   }

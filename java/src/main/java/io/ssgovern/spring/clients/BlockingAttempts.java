@@ -75,6 +75,8 @@ public final class BlockingAttempts {
       throw new InterruptedIOException("interrupted before a retry of a call to " + call.service);
     } finally {
       call.end();
+      // The balancer's thread may have started an attempt just after this thread was interrupted.
+      timer.stop();
       Balancer.ATTEMPTS.set(outer);
     }
   }

@@ -101,7 +101,8 @@ public final class ItemLoader
 
   void load(ConfigurableEnvironment environment) {
     isFinished = true;
-    boolean isSame = triedSettings != null && triedSettings.equals(settingsOf(environment));
+    final boolean hasTried = triedSettings != null;
+    boolean isSame = hasTried && triedSettings.equals(settingsOf(environment));
     triedSettings = null;
     ImportedItems first = ImportedItems.of(environment);
     if (isSame && first != null) {
@@ -113,10 +114,10 @@ public final class ItemLoader
     }
     fill(environment, isSame && hasRetried ? 0 : retryNs);
     ImportedItems last = ImportedItems.of(environment);
-    if (first != null && last != null) {
+    if (hasTried && last != null) {
       last.startWarning =
-          "an environment post-processor has changed the starter's settings, so the items were"
-              + " loaded again, and other post-processors may have seen the wrong ones"
+          "environment post-processors have not seen these items, which were loaded again because "
+              + (isSame ? "the first attempt failed" : "one has changed the starter's settings")
               + (last.startWarning.isEmpty() ? "" : "; " + last.startWarning);
     }
   }
