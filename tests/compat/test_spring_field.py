@@ -237,6 +237,8 @@ def test_the_field_works_as_without_the_starter(field: Field, version: Version) 
     shop, gateway = field.start(version, "habits", *habits), field.start(version, "gateway")
     work, headers = _ordinary_work(field, gateway)
     assert work == expected
+    agents = " ".join(each.headers.get("user-agent", "") for each in field.flaky.received)
+    assert "okhttp" in agents or version.is_of(4)
     assert own_headers <= headers <= own_headers | _ADDED_TO_CALLS
 
     refreshes_safely(field, shop, version)
