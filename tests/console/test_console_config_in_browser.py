@@ -39,6 +39,25 @@ def takes_configuration(registry: ssgovern.blocking.Registry) -> bool:
     return True
 
 
+def test_a_huge_paste_is_refused_at_once(
+    registry: ssgovern.blocking.Registry, open_page: Open
+) -> None:
+    """It would freeze the tab. A small one still arrives."""
+    page = open_page("/config")
+    page.goto(page.url + "/edit?item=pasted.txt")
+    page.wait_for_selector(".ace_editor")
+    paste = """size => {
+        const clipboardData = new DataTransfer();
+        clipboardData.setData("text/plain", "a".repeat(size));
+        const event = new ClipboardEvent("paste", { clipboardData, bubbles: true });
+        document.querySelector(".ace_text-input").dispatchEvent(event);
+    }"""
+    page.evaluate(paste, 5_000_000)
+    expect(page.locator("#toasts")).to_contain_text("at most 512 KiB")
+    page.evaluate(paste, 3)
+    expect(page.locator("textarea[name=content]")).to_have_value("aaa")
+
+
 def test_an_item_is_made_edited_compared_and_restored(
     registry: ssgovern.blocking.Registry, open_page: Open
 ) -> None:
@@ -60,7 +79,7 @@ def test_an_item_is_made_edited_compared_and_restored(
     expect(page.locator("#publish")).to_be_focused()
     page.keyboard.press("Enter")
 
-    expect(page.locator("#config-facts")).to_contain_text("present")
+    expect(page.locator("#config-facts")).to_contain_text("current")
     expect(page.locator("#config-content")).to_contain_text("pool: 3")
     assert registry.configuration.get("notes.yaml").text == f"\npool: 3\nnote: '{SCRIPT}'\n"
     page.get_by_role("link", name="Edit").click()
@@ -86,9 +105,9 @@ def test_an_item_is_made_edited_compared_and_restored(
     page.goto(page.url.partition("?")[0])
     page.locator("#restore-1").click()
     page.locator("#ask").get_by_role("button", name="Roll back").click()
-    expect(page.locator("#toasts")).to_contain_text("notes.yaml is at version 3")
+    expect(page.locator("#toasts")).to_contain_text("notes.yaml as version 3")
     expect(page.locator("#config-content")).to_contain_text("pool: 3")
-    expect(page.locator("#config-history")).to_contain_text("version 1 again")
+    expect(page.locator("#config-history")).to_contain_text("rolled back to version 1")
     assert registry.configuration.get("notes.yaml").restores == 1
     page.locator("#delete").click()
     page.locator("#ask").get_by_role("button", name="Delete").click()
@@ -144,7 +163,7 @@ def test_a_version_is_tried_with_some_and_promoted(
     page.locator("#promote").focus()
     page.keyboard.press("Enter")
     page.locator("#ask").get_by_role("button", name="Promote").press("Enter")
-    expect(page.locator("#toasts")).to_contain_text("orders.yaml is at version 4")
+    expect(page.locator("#toasts")).to_contain_text("orders.yaml as version 4")
     expect(trial).to_be_empty()
     expect(watching.locator("#config-content")).to_contain_text("pool_size: 20")
     history = page.locator("#config-history tbody tr")
@@ -180,7 +199,7 @@ def test_concurrent_editors_do_not_overwrite_each_other(
     assert registry.configuration.get("shared.toml").text == "a = 1\nb = 2\n"
     page.locator("#merge").click()
     page.locator("#publish:visible").click()
-    expect(page.locator("#toasts .good")).to_contain_text("is at version 3")
+    expect(page.locator("#toasts .good")).to_contain_text("as version 3")
     assert registry.configuration.get("shared.toml").text == "a = 2\nb = 2\n"
 
 

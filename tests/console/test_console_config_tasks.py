@@ -126,7 +126,7 @@ def test_the_items_that_name_a_redis_host_are_found_and_changed(
     page, language = visitor
     old, new = (f"redis-{language}-{n}.internal" for n in (1, 2))
     rows = page.locator("#config tr")
-    page.get_by_label(visitor.words("Search contents", "搜索内容")).fill(old)
+    page.get_by_label(visitor.words("Search in contents", "搜索内容")).fill(old)
     expect(rows).to_have_count(6)
     for at in range(3):
         rows.nth(at).get_by_role("checkbox").check()
@@ -180,7 +180,7 @@ def test_three_items_are_copied_from_test_to_prod(
     expect(rows).to_have_count(50)
     shot(page, f"config-list-{language}")
     for number in numbers:
-        page.get_by_label(visitor.words("Search names", "搜索名称")).fill(f"{number:04}")
+        page.get_by_label(visitor.words("Search by name", "按名称")).fill(f"{number:04}")
         expect(rows.locator("a.name")).to_have_text([name_of(number)])
         rows.get_by_role("checkbox").check()
     visitor.click("Copy to…", "复制到…")

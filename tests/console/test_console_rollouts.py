@@ -121,6 +121,8 @@ def test_a_plan_is_approved_once_and_aborted_without_approval(
         assert post("ann", "/commands", command="promote-all") == 409
         assert not company.registry.configuration.items("@")
 
+        inbox = opened("bob", "/approvals").locator("#inbox-to_review")
+        expect(inbox).to_contain_text("Rollout of orders", timeout=WAIT_MS)
         bob = opened("bob", "/services/default/default/orders?lang=zh")
         press(bob, "approve")
         shows(bob, "需要 1 个，0 个健康")
@@ -146,7 +148,7 @@ def test_a_plan_is_approved_once_and_aborted_without_approval(
         assert post("ann", "/commands", command="admit") == 403
 
         audit = opened("admin", "/audit").locator("main")
-        for verb in ("started a", "approved the", "promoted the", "rolled back the"):
+        for verb in ("Start a", "Approve the", "Promote the", "Roll back the"):
             expect(audit).to_contain_text(f"{verb} rollout of default/default/orders")
         changes = opened("eve", "/telemetry/changes?ns=default&service=orders").locator("main")
         expect(changes).to_contain_text("10% of the traffic", timeout=WAIT_MS)

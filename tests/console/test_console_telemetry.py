@@ -161,7 +161,7 @@ def test_the_first_page_names_trouble_and_undoes_a_change(
     page.goto("/audit")
     expect(page.locator("#audit del").first).to_contain_text("pool: 0")
     page.get_by_label("Up to").fill("2024-05-06T03:00")
-    page.get_by_role("button", name="Show").click()
+    page.locator(".filters").get_by_role("button", name="Search").click()
     expect(page.locator("#audit tr")).to_have_count(0)
 
 
@@ -239,7 +239,11 @@ def test_charts_mark_deployments_and_rule_changes(page: Page) -> None:
     """The registry's page links to charts with marks, splits, and readings that outlast updates."""
     page.goto("/services/default/default/orders")
     page.get_by_role("link", name="Calls", exact=True).click()
-    expect(page.locator(".tm-mark.deployment", has_text="v2")).to_have_count(1)
+    deployment = page.locator(".tm-mark.deployment", has_text="v2")
+    expect(deployment).to_have_count(1)
+    expect(deployment).to_be_hidden()
+    page.get_by_text("Changes marked on the charts").click()
+    expect(deployment).to_be_visible()
     expect(page.locator(".tm-mark.rule")).to_contain_text("orders.call #1")
     expect(page.locator("#tm-chart-latency .mark.rule")).to_have_count(1)
     expect(page.locator("#tm-callees")).to_contain_text("payments")

@@ -365,7 +365,7 @@ class Items(Part):
         if isinstance(outcome.error, RevisionConflictError):
             return Outcome(
                 error=RevisionConflictError(
-                    f"{name} was changed since this was proposed: refuse it, and have it proposed "
+                    f"{name} was changed since this was proposed: refuse it, or propose its text "
                     "again",
                     **outcome.error.fields,
                     outdated=number,

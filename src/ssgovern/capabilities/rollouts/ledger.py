@@ -28,6 +28,8 @@ ACTIVE = "active"
 """The label of an item whose rollout needs a driver."""
 KEEPING_OUT = "keeping-out"
 """The label of one that needs a driver only for the versions that it keeps out."""
+_PROPOSED = "proposed"
+"""The label of one that needs no driver yet, but a reviewer."""
 _PAST_EVENTS_MAX = 20
 
 
@@ -98,6 +100,8 @@ class RolloutLedger(RecordItems):
         if rollout.only_keeps_out:
             is_needed = rollout.marks.kept_out or rollout.marks.admitted or rollout.marks.takeover
             labels = {KEEPING_OUT: "true"} if is_needed else {}
+        if rollout.state == "proposed":
+            labels[_PROPOSED] = "true"
         return await self._write(item_of(rollout.key), record_of(rollout), if_version, labels)
 
     async def compact(self, key: ServiceKey) -> None:
@@ -123,7 +127,7 @@ class RolloutLedger(RecordItems):
         await self._write(item, kept, version, {})
 
     async def changed_since(self, namespace: str, since_ms: int) -> list[Rollout]:
-        """Return the newest rollout of each service, if it is active or has changed since then.
+        """Return the newest rollout of each service, if it is active, proposed, or changed since.
 
         An empty `namespace` stands for all. The counts of routes are left out, for their size.
         """
@@ -131,7 +135,8 @@ class RolloutLedger(RecordItems):
         wanted = [
             each
             for each in listed
-            if each.version.published_at_ms >= since_ms or ACTIVE in each.version.labels
+            if each.version.published_at_ms >= since_ms
+            or not {ACTIVE, _PROPOSED}.isdisjoint(each.version.labels)
         ]
         wanted.sort(key=lambda each: -each.version.published_at_ms)
         found = [await self.read(each.name) for each in wanted[: limits.ROLLOUT_LISTED_MAX]]

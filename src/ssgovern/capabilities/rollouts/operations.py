@@ -14,7 +14,7 @@ from functools import partial
 from ssgovern.capabilities.configuration.guards import APPROVE
 from ssgovern.capabilities.rollouts import bodies, guards, limits, preflight, wording
 from ssgovern.capabilities.rollouts.ledger import StoredRollout, item_of
-from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan, RolloutSetup
+from ssgovern.capabilities.rollouts.model import Rollout, RolloutSetup
 from ssgovern.capabilities.rollouts.service import RolloutService
 from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.capabilities.rollouts.waits import WaitKind
@@ -78,7 +78,7 @@ class RolloutOperations:
         service, plan = self._service, preflight.completed(asked)
         found = await self._read(key)
         check_service(key.service)
-        guards.START.check(self._actor, _item_of(key, plan))
+        guards.START.check(self._actor, changed_item(key, plan.config))
         if not plan.config:
             self._actor.check("write", key)
         for other in filter(None, (each.rpartition("/")[0] for each in plan.fail_on)):
@@ -115,7 +115,7 @@ class RolloutOperations:
             self._check_upgraded(what, needed)
         if rollout.is_alone:
             self._check_upgraded("do without an old version")
-        if is_approved or not service.config.is_protected(_item_of(key, plan)):
+        if is_approved or not service.config.is_protected(changed_item(key, plan.config)):
             machine.begin(rollout, now_ms, self._caller)
         else:
             machine.propose(rollout, now_ms, self._caller)
@@ -166,9 +166,9 @@ class RolloutOperations:
         self, guard: Guard, rollout: Rollout, asked: bodies.RolloutCommandAsk
     ) -> None:
         is_approval = asked.command == "approve"
-        item = _item_of(rollout.key, rollout.plan)
+        item = changed_item(rollout.key, rollout.plan.config)
         if asked.command == "admit":
-            item = _item_of(rollout.key, RolloutPlan())
+            item = changed_item(rollout.key)
             self._actor.check("write", rollout.key)
         if asked.command != "abort" or not self._may_abort(guard, rollout, item):
             guard.check(self._actor, item)
@@ -218,5 +218,6 @@ class RolloutOperations:
         return found
 
 
-def _item_of(key: ServiceKey, plan: RolloutPlan) -> ServiceKey:
-    return key._replace(service=plan.config or DocumentName.of_rollout(key.service).item)
+def changed_item(key: ServiceKey, config: str = "") -> ServiceKey:
+    """Return the item whose rights and approval hold for a service's rollout."""
+    return key._replace(service=config or DocumentName.of_rollout(key.service).item)

@@ -726,7 +726,7 @@ def _denied(
             f" {_role_with(action)} to this port's anonymous_roles"
         )
     else:
-        advice = "an admin can give it a role that has it"
+        advice = "ask an admin for a role with that right"
     return PermissionDeniedError(
         f"{principal.name} lacks the right {action!r} for {what}: {advice}",
         action=action,

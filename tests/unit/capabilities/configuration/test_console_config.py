@@ -101,7 +101,10 @@ def test_a_form_publishes_what_was_reviewed(site: Guarded) -> None:
     assert send(site, f"/do{ITEM}/publish", form).status_code == 400
     ready = reviewed(site, form)
     assert send(site, f"/do{ITEM}/publish", {**ready, "content": "x"}).status_code == 400
-    assert send(site, f"/do{ITEM}/publish", ready).json()["told"] == "orders.yaml is at version 3"
+    assert (
+        send(site, f"/do{ITEM}/publish", ready).json()["told"]
+        == "Published orders.yaml as version 3"
+    )
     said = site.ask(PUBLISHED, headers=bearer("admin"))
     assert said.json()["content"] == "pool: 5\n"
     assert said.json()["labels"] == {"team": "shop"}
@@ -345,7 +348,7 @@ def test_a_change_waits_for_approval(site: Guarded) -> None:
     [number] = re.findall(r"approve\?version=(\d+)", site.ask(ITEM, headers=headers).text)
     approve = f"/do{ITEM}/approve?version={number}"
     assert send(site, approve, {}).status_code == 403
-    assert send(site, approve, {}, "admin").json()["told"] == "orders.yaml is at version 3"
+    assert send(site, approve, {}, "admin").json()["told"] == "Published orders.yaml as version 3"
     assert "/approve?" not in site.ask(ITEM, headers=headers).text
 
 

@@ -82,8 +82,8 @@ def test_errors_are_localized_in_pages_but_not_in_the_audit() -> None:
     ours = {**bearer("reader"), "x-ss-govern-console": "1", "accept-language": "zh-CN"}
     answer = site.ask(target, "POST", ours)
     assert answer.status_code == 403
-    assert answer.json()["detail"].startswith("您缺少 write 权限（范围：prod/default/orders）")
+    assert answer.json()["detail"].startswith("你没有 write 权限（范围：prod/default/orders）")
     page = site.ask("/audit", headers={**ours, "accept": "text/html"})
-    assert "您缺少 admin 权限" in page.text
+    assert "你没有 admin 权限" in page.text
     entries = site.audit.page(native_pb2.AuditRequest()).entries
     assert "token reader lacks the right 'write'" in entries[-1].detail

@@ -15,6 +15,7 @@ from ssgovern.capabilities.configuration.commands.transfer import (
     dry_run_option,
 )
 from ssgovern.capabilities.configuration.commands.warnings import check_strictly, strict_options
+from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.content.difference import DiffLine
 from ssgovern.capabilities.configuration.content.marking import Marked
 from ssgovern.capabilities.configuration.environments import comparing
@@ -264,7 +265,7 @@ async def promote_keys(
         origin, _ = await _labels(registry, target, other)
         place = f"{target.group_name}/{name}" if target.namespace == other.namespace else origin
         comment = comment or promotion_comment(
-            f"promoted from {place}", changed, is_secret=present.secret
+            GeneratedComment.PROMOTED_KEYS(place), changed, is_secret=present.secret
         )
         made = await items.publish_edit(
             to_item, content, group=group, comment=comment, if_version=present.version

@@ -22,6 +22,7 @@ from ssgovern.capabilities.configuration.commands.sync import (
     secret_option,
 )
 from ssgovern.capabilities.configuration.commands.text import check_file, encoding_option, show_form
+from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.content.dumps import Dump, is_dump
 from ssgovern.capabilities.configuration.content.layouts import (
     NACOS_GROUP,
@@ -194,7 +195,7 @@ async def copy(
             from_backup, keys_file, target, names, to_group, all_groups=all_groups
         )
         async with connected(destination) as other:
-            comment = comment or f"copied from {from_backup.name}"
+            comment = comment or GeneratedComment.COPIED(from_backup.name)
             sync = ItemSync(
                 destination, other.configuration, "of the backup", dry_run=dry_run, comment=comment
             )
@@ -231,7 +232,7 @@ async def copy(
             other.configuration,
             f"of {target.namespace}",
             dry_run=dry_run,
-            comment=comment or f"copied from {place}",
+            comment=comment or GeneratedComment.COPIED(place),
         )
         return await _make(sync, wanted, left_out)
 

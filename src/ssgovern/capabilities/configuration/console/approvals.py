@@ -18,7 +18,7 @@ from ssgovern.sdk.configuration.documents import proposal_from_wire
 from ssgovern.sdk.configuration.limits import CONFIG_COMMENT_BYTES_MAX
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted, key_of, number_of
 from ssgovern.server.api.http.console.rendering import View
-from ssgovern.server.api.http.console.site import Page, Site, html
+from ssgovern.server.api.http.console.site import Page, SearchHit, Site, html
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -58,14 +58,23 @@ async def _view(site: Site, call: ConsoleCall) -> View:
     found = await _inbox(site, call)
     fault = call.renderer.fault(found) if isinstance(found, SsGovernError) else ""
     may = is_granted(call, APPROVE), is_granted(call, "admin")
-    piece = call.renderer.piece("config_inbox", found, fault, *may, limits.CONSOLE_ROWS_MAX)
+    piece = call.renderer.piece(
+        "config_inbox", found, await _others(site, call), fault, *may, limits.CONSOLE_ROWS_MAX
+    )
     return View({"inbox": piece})
 
 
 async def _count(site: Site, call: ConsoleCall) -> Response:
     found = await _inbox(site, call)
-    count = "?" if isinstance(found, SsGovernError) else found.due(site.backend.runtime.wall_ms())
+    if isinstance(found, SsGovernError):
+        return JSONResponse({"count": "?", "url": "/approvals"})
+    count = found.due(site.backend.runtime.wall_ms()) + len(await _others(site, call))
     return JSONResponse({"count": count, "url": "/approvals"})
+
+
+async def _others(site: Site, call: ConsoleCall) -> list[SearchHit]:
+    sources = site.inbox_sources if is_granted(call, APPROVE) else []
+    return [each for find in sources for each in await find(call)]
 
 
 async def _refusal_form(call: ConsoleCall) -> Response:

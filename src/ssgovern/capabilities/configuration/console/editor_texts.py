@@ -13,6 +13,10 @@ SCRIPT_TEXTS = {
         "This build has no code editor. Release wheels have one, as do builds made with npm.",
         "此构建不含代码编辑器。正式发布的 wheel 以及装有 npm 时的构建都带有编辑器。",
     ),
+    "editor_too_long": Text(
+        "Nothing was pasted, because the text may have at most {size} KiB.",
+        "未粘贴任何内容：文本最大为 {size} KiB。",
+    ),
     "draft_restored": Text(
         "This is your unpublished edit of {time}.", "已恢复你在 {time} 未发布的编辑。"
     ),

@@ -14,6 +14,7 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
+from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.console.proposals import replacement_warnings
 from ssgovern.capabilities.configuration.console.queries import forget_item
 from ssgovern.capabilities.configuration.console.searches import forget_survey
@@ -161,7 +162,7 @@ async def _promotion(site: Site, call: ConsoleCall, form: Mapping[str, list[str]
     content, changed = await site.worker_queue.do(_ASKER, promoted, own, other, keys)
     place = namespace_label(origin.namespace) if origin.namespace != key.namespace else own.name
     comment = promotion_comment(
-        call.renderer.say("compare_comment", place=place), changed, is_secret=present.secret
+        GeneratedComment.PROMOTED_KEYS(place), changed, is_secret=present.secret
     )
     wanted = new_version(key.service, content, comment=comment)
     seen = sha256(repr((origin, source.version, present.version, changed)).encode()).hexdigest()

@@ -18,6 +18,7 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
+from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.console import (
     approvals,
     environments,
@@ -373,11 +374,9 @@ class ConfigPages:
             case "restore":
                 wanted = pb.ConfigVersion(restores=before)
             case "promote":
-                wanted = pb.ConfigVersion(restores=at, comment=renderer.say("promoted_n", n=at))
+                wanted = pb.ConfigVersion(restores=at, comment=GeneratedComment.PROMOTED(n=at))
             case "abandon":
-                wanted = pb.ConfigVersion(
-                    restores=before, comment=renderer.say("abandoned_n", n=at)
-                )
+                wanted = pb.ConfigVersion(restores=before, comment=GeneratedComment.ABANDONED(n=at))
             case "share":
                 form, trial = await _form(call), await stored.version(key, at)
                 wanted = pb.ConfigVersion(restores=at, audience=trial.audience)

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
-from urllib.parse import urlencode
+from functools import partial
+from urllib.parse import unquote, urlencode, urlsplit
 
+from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXTS
 from ssgovern.capabilities.configuration.guards import APPROVE
 from ssgovern.capabilities.configuration.validating.formats import title_of
@@ -25,18 +27,27 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
     return {
         "audience": lambda audience: audience_text(renderer, audience),
         "config_url": config_url,
+        "config_key": _config_key,
+        "shown_comment": partial(GeneratedComment.translate, language=renderer.language),
         "item_title": title_of,
         "needs_approval": _needs_approval,
         "is_editable": is_editable,
         "proposal_of": proposal_from_wire,
         "has_editor": "ace.js" in renderer.assets,
-        "editor_words": {each: renderer.say(each, time="{time}") for each in SCRIPT_TEXTS},
+        "editor_words": {
+            each: renderer.say(each, time="{time}", size="{size}") for each in SCRIPT_TEXTS
+        },
     }
 
 
 def config_url(key: ServiceKey) -> str:
     """Return the URL of an item's page."""
     return f"/config/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"
+
+
+def _config_key(url: str) -> ServiceKey:
+    """Return the item whose page has this URL."""
+    return ServiceKey(*map(unquote, urlsplit(url).path.split("/")[2:]))
 
 
 def _needs_approval(key: ServiceKey) -> bool:

@@ -14,8 +14,8 @@ TEXTS = {
     "config_own": Text(
         "The service's own items begin with {prefix}", "该服务自己的配置项以 {prefix} 开头"
     ),
-    "config_search": Text("Search names: any part", "搜索名称（Data ID）的任意部分"),
-    "config_search_text": Text("Search contents, e.g. a host", "搜索内容，如主机名"),
+    "config_search": Text("Search by name", "按名称（Data ID）搜索"),
+    "config_search_text": Text("Search in contents, such as a host", "搜索内容，如主机名"),
     "config_every_group": Text("All groups", "全部分组"),
     "config_count": Text("Items: {n}", "配置项：{n}"),
     "config_found": Text("Found {n} of {of}", "在 {of} 个中找到 {n} 个"),
@@ -113,7 +113,6 @@ TEXTS = {
         "The items or the ticks have changed since the preview. Preview the keys again",
         "预览之后配置项或勾选发生了变化，请重新预览",
     ),
-    "compare_comment": Text("promoted from {place}", "同步自 {place}"),
     "done_config_keys": Text("Promote keys", "同步配置键"),
     "config_meant": Text(" Did you mean {ns}?", "你是指 {ns} 吗？"),
     "config_nacos_public": Text(
@@ -160,7 +159,6 @@ TEXTS = {
     "replace_old": Text("Replace", "查找"),
     "replace_new": Text("With", "替换为"),
     "replace_what": Text("enter a short text to replace", "请输入要替换的简短文本"),
-    "config_replaced": Text("text replaced in the console", "在控制台替换文本"),
     "done_config_replace": Text("Replace text in configuration", "替换配置中的文本"),
     "delete_text": Text(
         "Running programs, such as Nacos clients, may lose the values immediately; new ones find "
@@ -194,7 +192,7 @@ TEXTS = {
         "line {n}: both edits changed this; keep one text, and delete the three lines of markers",
         "第 {n} 行：双方都更改了此处；请保留一种文本，并删除三行标记",
     ),
-    "followers": Text("Programs", "使用方"),
+    "followers": Text("Programs that use it", "使用它的程序"),
     "followers_none": Text(
         "No running program follows this item.", "没有运行中的程序订阅此配置项。"
     ),
@@ -234,14 +232,12 @@ TEXTS = {
         "未搜索（密文、非 UTF-8 或灰度版本，{n} 个）：",
     ),
     "config_import": Text("Import a zip", "导入 zip"),
-    "config_imported": Text("imported in the console", "在控制台导入"),
     "did_config_batch": Text("Items published: {n}", "已发布的配置项：{n}"),
     "did_config_batch_proposed": Text(
         "Items published: {n}; waiting for approval: {waiting}",
         "已发布的配置项：{n}；等待批准：{waiting}",
     ),
     "config_copy": Text("Copy to…", "复制到…"),
-    "config_copied": Text("copied from {place}", "复制自 {place}"),
     "done_config_copy": Text("Copy configuration", "复制配置"),
     "copy_one": Text("Copy {name}", "复制 {name}"),
     "copy_all": Text("Copy all items of the group", "复制分组中的全部配置项"),
@@ -271,6 +267,10 @@ TEXTS = {
     ),
     "zip_file": Text(
         "Zip file, up to {size} and {n} items", "zip 文件，最大 {size}，最多 {n} 个配置项"
+    ),
+    "zip_too_large": Text(
+        "This file is larger than {size}. Import it with: ss-govern config import FILE --for-nacos",
+        "此文件大于 {size}，请用命令导入：ss-govern config import FILE --for-nacos",
     ),
     "zip_too_many": Text(
         "the console imports up to {n} items or {mib} MiB. For this file, run: {command}",
@@ -337,7 +337,7 @@ TEXTS = {
     "published": Text("Published", "发布时间"),
     "history": Text("History", "历史"),
     "history_more": Text(
-        "These are the newest. ss-govern config history shows all that are kept.",
+        "These are the newest versions. ss-govern config history shows all that are kept.",
         "仅显示最新的版本。ss-govern config history 可显示所有保留的版本。",
     ),
     "history_compare": Text("Compare", "比较"),
@@ -349,7 +349,7 @@ TEXTS = {
     "difference": Text("Difference", "差异"),
     "difference_old": Text("Before", "更改前"),
     "difference_new": Text("After", "更改后"),
-    "present": Text("present", "当前"),
+    "present": Text("current", "当前"),
     "on_trial": Text("on trial", "灰度中"),
     "trial_n": Text("Version {n} is on trial", "版本 {n} 正在灰度"),
     "trial_text": Text(
@@ -377,8 +377,6 @@ TEXTS = {
         "End the trial? Programs that run with version {n} of {name} go back to version {present}.",
         "结束灰度？使用 {name} 版本 {n} 的程序将回到版本 {present}。",
     ),
-    "promoted_n": Text("promoted version {n}", "全量发布版本 {n}"),
-    "abandoned_n": Text("abandoned version {n}", "放弃版本 {n}"),
     "share": Text("Share in %", "比例（%）"),
     "share_change": Text("Change the share", "更改比例"),
     "share_wrong": Text("a share is a whole number from 1 to 100", "比例是 1 到 100 的整数"),
@@ -402,7 +400,7 @@ TEXTS = {
     "names_hint": Text("any, or: web-1, 10.0.0.7", "不限，或：web-1, 10.0.0.7"),
     "version_n": Text("Version {n}", "版本 {n}"),
     "version_deleted": Text("deleted with version {n}", "已在版本 {n} 删除"),
-    "version_restores": Text("version {n} again", "内容同版本 {n}"),
+    "version_restores": Text("rolled back to version {n}", "回滚到版本 {n}"),
     "difference_of": Text("From version {old} to version {new}", "从版本 {old} 到版本 {new}"),
     "difference_binary": Text(
         "The contents differ. Binary content cannot be compared line by line.",
@@ -467,11 +465,11 @@ TEXTS = {
         "不再是密文：有 config-read 权限的人都能看到",
     ),
     "somebody": Text("Somebody", "有人"),
-    "did_config_publish": Text("{name} is at version {n}", "{name} 已是版本 {n}"),
+    "did_config_publish": Text("Published {name} as version {n}", "已发布 {name}，版本 {n}"),
     "did_config_trial": Text(
         "Version {n} of {name} is on trial with {who}", "{name} 的版本 {n} 正在灰度，范围：{who}"
     ),
-    "did_config_delete": Text("{name} is deleted", "{name} 已删除"),
+    "did_config_delete": Text("Deleted {name}", "已删除 {name}"),
     "done_config_publish": Text("Publish {service}", "发布 {service}"),
     "done_config_restore": Text("Restore {service}", "回滚 {service}"),
     "done_config_promote": Text("Promote the trial of {service}", "全量发布 {service} 的灰度版本"),
@@ -480,9 +478,12 @@ TEXTS = {
         "Change the share of {service} on trial", "更改 {service} 的灰度比例"
     ),
     "done_config_approve": Text("Approve a change of {service}", "批准 {service} 的更改"),
-    "done_config_refuse": Text("Refuse a change of {service}", "拒绝 {service} 的更改"),
+    "done_config_refuse": Text(
+        "Refuse or withdraw a change of {service}",
+        "拒绝或撤回 {service} 的更改",
+    ),
     "done_config_decide": Text("Decide on a change of {service}", "决定 {service} 的更改"),
-    "done_config_propose": Text("Propose {name}", "申请变更 {name}"),
+    "done_config_propose": Text("Propose a change of {name}", "申请变更 {name}"),
     "done_config_release": Text("Release {service}", "批量发布 {service}"),
     "done_config_read_secret": Text("Show the secret {service}", "查看密文 {service}"),
     "done_config_delete": Text("Delete {service}", "删除 {service}"),

@@ -15,6 +15,7 @@ from functools import partial
 
 from starlette.responses import Response
 
+from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.console.batches import (
     Batch,
     Batches,
@@ -177,7 +178,7 @@ class Transfers:
             reason = say("zip_too_many", n=most, mib=mib, command=command)
             raise LimitExceededError(reason, field="file") from error
         placed = _placed(items, namespace or DEFAULT_NAMESPACE, group)
-        return Batch(placed, say("config_imported"), left_out, remarks)
+        return Batch(placed, GeneratedComment.IMPORTED(), left_out, remarks)
 
     async def _copied(self, call: ConsoleCall, form: Form) -> Batch:
         say = call.renderer.say
@@ -195,7 +196,7 @@ class Transfers:
         ):
             raise InvalidArgumentError(say("copy_elsewhere"), field="ns")
         copies = _placed(map(_unpacked, versions, versions.values()), to_namespace, to_group)
-        return Batch(copies, say("config_copied", place=with_namespace_labels(place)), left_out)
+        return Batch(copies, GeneratedComment.COPIED(with_namespace_labels(place)), left_out)
 
     async def _of_place(
         self, call: ConsoleCall, form: Form, to_group: str
@@ -244,7 +245,9 @@ class Transfers:
             items.append(
                 (key, _unpacked(key, each)._replace(content=each.content.replace(old, new)))
             )
-        return Batch(items, form.get("comment", "").strip() or say("config_replaced"), left_out)
+        return Batch(
+            items, form.get("comment", "").strip() or GeneratedComment.REPLACED(), left_out
+        )
 
     async def _deleted(self, call: ConsoleCall, form: Form) -> Batch:
         versions, _, gone = await read_ticked(call, self._stored(call), form)

@@ -14,9 +14,11 @@ from ssgovern.capabilities.rollouts.console import charts, deployments
 from ssgovern.capabilities.rollouts.http import operations_for
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.model import ALL, AWAITING_ROLLOUT, Rollout
+from ssgovern.capabilities.rollouts.operations import changed_item
 from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.model.authors import person_of
 from ssgovern.model.instance import version_of
 from ssgovern.sdk.rules.language.parsing import parse_document
 from ssgovern.sdk.rules.language.values import RuleSyntaxError, duration
@@ -32,10 +34,12 @@ from ssgovern.server.api.http.console.site import (
     ItemRollout,
     OverviewPart,
     Page,
+    SearchHit,
     ServicePanel,
     Site,
     action_response,
     html,
+    place_of,
     reasons,
 )
 from ssgovern.server.api.http.console.views import UNSTEERED, ServiceFlag, Steered
@@ -65,6 +69,7 @@ def add(site: Site) -> None:
     site.overview_parts["deployments-worse"] = partial(deployments.overview_part, site)
     site.item_rollout = ItemRollout(AWAITING_ROLLOUT, partial(_start_of_item, site))
     site.service_flags.append(partial(_flags, site))
+    site.inbox_sources.append(partial(_to_approve, site))
     site.steered = partial(_steered, site)
     site.page(
         "/rollouts",
@@ -94,7 +99,9 @@ async def _newest(
 def _needs_person(rollout: Rollout) -> bool:
     if rollout.is_over:
         return False
-    is_stopped = rollout.state in ("proposed", "held", "withdrawn") or rollout.is_on_hold
+    is_stopped = rollout.state in ("proposed", "held") or rollout.is_on_hold
+    # After any other withdrawal, the rollout tries again by itself.
+    is_stopped |= rollout.state == "withdrawn" and rollout.events[-1].cause == "unjudged"
     is_stopped |= rollout.awaits_alarm
     return is_stopped or bool(rollout.report.problem) or rollout.wait.kind.category in _FOR_PERSON
 
@@ -132,6 +139,22 @@ async def _flags(site: Site, call: ConsoleCall) -> list[ServiceFlag]:
         ServiceFlag(each.namespace, each.service, word, group=each.group)
         for each in (() if isinstance(found, SsGovernError) else found)
         if _needs_person(each)
+    ]
+
+
+async def _to_approve(site: Site, call: ConsoleCall) -> list[SearchHit]:
+    found = await _newest(site, call) if is_granted(call, "read") else []
+    me = "" if call.who is None else person_of(call.who.name)
+    return [
+        SearchHit(
+            call.renderer.say("rollouts_to_approve", service=each.service),
+            wording.page_of(each.key),
+            place_of(each.key),
+        )
+        for each in (() if isinstance(found, SsGovernError) else found)
+        if each.state == "proposed"
+        and person_of(each.setup.author) != me
+        and site.allows(call, "config-approve", changed_item(each.key, each.plan.config))
     ]
 
 
@@ -202,7 +225,8 @@ async def _charts(site: Site, call: ConsoleCall, rollout: Rollout) -> Markup:
 
 
 def _of_history(call: ConsoleCall) -> dict[str, object]:
-    return {"here_url": wording.page_of(key_of(call)), "may": is_granted(call, "config-publish")}
+    key, may = key_of(call), is_granted(call, "config-publish")
+    return {"here_url": wording.page_of(key), "may": may, "item": changed_item(key)}
 
 
 async def _versions(site: Site, call: ConsoleCall) -> Response:

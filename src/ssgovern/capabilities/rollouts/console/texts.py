@@ -12,6 +12,7 @@ TEXTS = {
     ),
     "rollouts_list_none": Text("No rollouts.", "没有灰度发布。"),
     "rollouts_waits": Text("rollout waits", "灰度发布等待处理"),
+    "rollouts_to_approve": Text("Rollout of {service}", "{service} 的灰度发布"),
     "rollouts_why_waiting": Text(
         "The rollout of {service} is waiting for someone", "{service} 的灰度发布正在等待处理"
     ),
@@ -126,13 +127,14 @@ TEXTS = {
         "与新版本二选一：一个有灰度版本的配置项。",
     ),
     "rollouts_start": Text("Start the rollout", "开始发布"),
-    "done_rollouts_api": Text("started or steered a rollout", "开始或操作了一次发布"),
-    "done_rollouts_start": Text("started a rollout of {service}", "开始发布 {service}"),
-    "done_rollouts_approve": Text("approved the rollout of {service}", "批准了 {service} 的发布"),
-    "done_rollouts_promote": Text("promoted the rollout of {service}", "推进了 {service} 的发布"),
-    "done_rollouts_hold": Text("put the rollout of {service} on hold", "暂停了 {service} 的发布"),
-    "done_rollouts_abort": Text("rolled back the rollout of {service}", "回滚了 {service} 的发布"),
+    "done_rollouts_api": Text("Start or steer a rollout", "开始或操作灰度发布"),
+    "done_rollouts_start": Text("Start a rollout of {service}", "开始 {service} 的灰度发布"),
+    "done_rollouts_approve": Text("Approve the rollout of {service}", "批准 {service} 的灰度发布"),
+    "done_rollouts_promote": Text("Promote the rollout of {service}", "推进 {service} 的灰度发布"),
+    "done_rollouts_hold": Text("Put the rollout of {service} on hold", "暂停 {service} 的灰度发布"),
+    "done_rollouts_abort": Text("Roll back the rollout of {service}", "回滚 {service} 的灰度发布"),
     "done_rollouts_admit": Text(
-        "let in a rolled-back version of {service}", "放行了 {service} 已回滚的版本"
+        "Admit a rolled-back version of {service}",
+        "放行 {service} 已回滚的版本",
     ),
 }

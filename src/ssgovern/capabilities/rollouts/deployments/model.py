@@ -22,7 +22,7 @@ REASONS = {
     "few-calls": Text("too few calls came for a decision", "调用太少，不足以判定"),
     "no-counts": Text("call counts were unavailable", "读不到调用统计"),
     "gaps": Text("a collector refused requests or was missing", "有采集器拒绝过请求或曾经缺席"),
-    "no-change": Text("no change of version was seen", "没有看到版本变化"),
+    "no-change": Text("no earlier version was seen to compare it with", "没有可供对比的更早版本"),
 }
 CALLER_WORSE = Text("a caller got worse at the same time", "有调用方同时变差了")
 NO_VERSION = (

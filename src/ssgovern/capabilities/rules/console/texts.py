@@ -27,7 +27,7 @@ TEXTS = {
     "rules_defaults": Text(
         "No rules: governed clients use their defaults.", "没有规则：受治理的客户端使用默认设置。"
     ),
-    "rules_order": Text("In the order of evaluation.", "按求值顺序排列。"),
+    "rules_order": Text("Rules are checked from top to bottom.", "规则按从上到下的顺序检查。"),
     "rules_kind": Text("Kind", "类型"),
     "rules_rule": Text("Rule", "规则"),
     "rules_on": Text("on", "已开启"),
@@ -69,7 +69,7 @@ TEXTS = {
     "rules_document": Text("Document", "文档"),
     "rules_documents": Text("Documents", "文档"),
     "rules_documents_text": Text(
-        "The YAML behind the rules. Its history has the differences and restores a version.",
+        "The rules as YAML. Open a document's history to compare versions or roll back.",
         "规则背后的 YAML。在其历史中可查看差异、回滚版本。",
     ),
     "rules_write": Text("Write YAML", "编写 YAML"),

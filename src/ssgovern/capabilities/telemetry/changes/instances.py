@@ -58,7 +58,7 @@ _NAMED_MAX = 3
 _COMMANDS_MAX = 10
 _EDGES_MAX = 2_000
 _TURNS: dict[Turn, tuple[str, Text]] = {
-    "stop": ("stop", Text("deregistered in order", "已正常注销")),
+    "stop": ("stop", Text("stopped and deregistered", "已正常注销")),
     "crash": (
         "crash",
         Text(

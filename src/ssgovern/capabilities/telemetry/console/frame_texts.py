@@ -18,6 +18,7 @@ TEXTS = {
     "telemetry_change_return": Text("Return", "恢复"),
     "telemetry_with_callees": Text("Also the services that it calls", "包括它调用的服务"),
     "telemetry_superseded": Text("changed again since", "此后又有变更"),
+    "telemetry_marks": Text("Changes marked on the charts ({n})", "图中标出的变更（{n}）"),
     "telemetry_ways_back": Text("All changes, and how to undo them", "全部变更及撤销方法"),
     "telemetry_undo": Text("Undo", "撤销"),
     "telemetry_undo_ask": Text(

@@ -11,7 +11,7 @@ _TEXTS = {
     "decided": Text("Calls", "调用"),
     "decided_link": Text("Passed and refused calls", "通过与拒绝的调用"),
     "decided_text": Text(
-        "Shows each rule and each resource of Sentinel over time.",
+        "Charts of each rule, and of each Sentinel resource.",
         "按时间查看每条规则和 Sentinel 的每个资源。",
     ),
     "count_passed": Text("Passed", "通过"),

@@ -136,12 +136,14 @@ _TEXTS = {
     "advice_waiting": Text("Most of its time goes to a callee.", "它的耗时主要花在下游服务上。"),
     "advice_look_at": Text("Look at {service}", "查看 {service}"),
     "advice_slow": Text(
-        "It is slow by itself. A time-out frees its callers; a limit helps if it is overloaded.",
+        "This service itself is slow. A timeout stops its callers from waiting, and a limit"
+        " helps if it is overloaded.",
         "它自身缓慢。超时可让调用方不再等待；若是过载，限流会有帮助。",
     ),
     "advice_failing": Text(
-        "Calls fail. A breaker spares it and its callers; a switch answers in its place.",
-        "调用出错。熔断可保护它和调用方；开关可代替它应答。",
+        "Calls to this service are failing. A breaker stops calls to it for a while, and a"
+        " switch returns a fixed response instead.",
+        "对该服务的调用正在出错。熔断可暂停对它的调用，开关可代替它返回固定响应。",
     ),
     "advice_version": Text(
         "Version {version} is in trouble, and another is not.",
@@ -203,7 +205,7 @@ _TEXTS = {
     "orphan": Text("no parent", "缺少父级"),
     "orphan_text": Text(
         "Its parent was not sampled, has not arrived, or is not visible to you.",
-        "它的父 span 未被采样、尚未到达，或您无权查看。",
+        "它的父 span 未被采样、尚未到达，或你无权查看。",
     ),
     "moved": Text("moved", "已平移"),
     "moved_text": Text(

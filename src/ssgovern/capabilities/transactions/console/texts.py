@@ -79,7 +79,7 @@ _OWN = {
     ),
     "ask_settle": Text(
         "Have you done this branch's work on {resource} by hand? It gets no more instructions.",
-        "您是否已手动完成此分支在 {resource} 上的工作？它将不再收到指令。",
+        "你是否已手动完成此分支在 {resource} 上的工作？它将不再收到指令。",
     ),
     "did": Text("{id}: {state}", "{id}：{state}"),
     "state_open": Text("open", "进行中"),

@@ -30,12 +30,12 @@ def changes_in_words(
         )
         if text is None and each.before and each.after:
             text = Text(
-                f"{name} changed from {before} to {after}", f"{name}由 {before} 改为 {after}"
+                f"{name} changed from {before} to {after}", f"{name}：由 {before} 改为 {after}"
             )
         elif text is None and each.after:
-            text = Text(f"{name} set to {after}", f"{name}设为 {after}")
+            text = Text(f"{name} set to {after}", f"{name}：设为 {after}")
         elif text is None:
-            text = Text(f"{name} removed (it was {before})", f"{name}已移除（原为 {before}）")
+            text = Text(f"{name} removed (it was {before})", f"{name}：已移除（原为 {before}）")
         phrases.append(text.of(language))
     return SEMICOLON.of(language).join(phrases)
 
@@ -57,5 +57,8 @@ def _of_item(change: native_pb2.AuditField) -> Text | None:
             return Text("its secret content changed", "密文内容已更改")
         case "more lines":
             return Text("further lines changed", "还有更多行被更改")
+        case title if after.startswith(("version ", "proposal ")):
+            # The pages of rules and consumers add their document, with what became of it.
+            return Text(f"{title}: {after}", f"{title}：{after}")
         case _:
             return None

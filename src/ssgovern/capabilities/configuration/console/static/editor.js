@@ -35,6 +35,17 @@
     });
     const { session } = editor;
     session.setValue(area.value);
+    // Ace takes minutes and gigabytes for a text that the node would reject anyway.
+    function refuseTooMuch(e) {
+      const text = (e.clipboardData ?? e.dataTransfer)?.getData("text/plain") ?? "";
+      const kept = area.value.length - (e.type === "paste" ? editor.getSelectedText().length : 0);
+      if (area.maxLength < 0 || kept + text.length <= 2 * area.maxLength) return;
+      e.preventDefault();
+      e.stopPropagation();
+      const detail = words.editor_too_long.replace("{size}", Math.round(area.maxLength / 1024));
+      document.dispatchEvent(new CustomEvent("ssgovern:failed", { detail }));
+    }
+    for (const name of ["paste", "drop"]) host.addEventListener(name, refuseTooMuch, true);
     // These would load files that the console does not have.
     editor.commands.removeCommands([
       "showSettingsMenu",

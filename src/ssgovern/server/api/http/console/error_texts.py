@@ -28,11 +28,12 @@ IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
         "没有角色 {role}",
         "没有实例 {instance_id}",
         "集群中没有节点 {node}",
+        "变更申请 {proposal} 已被处理或不存在",
         "没有配置项 {name}，或没有这个版本",
     ),
     ErrorCode.REVISION_CONFLICT: (
         "变更申请 {outdated} 已过时，无法批准：请拒绝它，或基于其内容重新提交",
-        "期间已有更改，现为版本 {version}：请查看后重试",
+        "其他人已在此期间更改了它，现为版本 {version}：请查看最新内容后再提交",
         "此更改会丢弃你尚未审批的变更申请 {proposal}：请先等它获批或将其撤回，或者在文档中一并修改",
     ),
     ErrorCode.UNAUTHENTICATED: (
@@ -43,7 +44,7 @@ IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
         "登录无效：请检查用户名和密码",
     ),
     ErrorCode.PERMISSION_DENIED: (
-        "您缺少 {action} 权限（范围：{namespace}/{service}）：管理员可授予包含该权限的角色",
+        "你没有 {action} 权限（范围：{namespace}/{service}）：请联系管理员授予包含该权限的角色",
         "请求不是来自本控制台的当前页面（{field}）：请重新加载页面",
     ),
     ErrorCode.TOO_MANY_ATTEMPTS: ("失败次数过多：请在 {retry_after_s} 秒后重试",),

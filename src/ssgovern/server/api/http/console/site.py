@@ -162,6 +162,8 @@ class Site:
         """The functions that find services that need attention. They must not raise."""
         self.steered: Callable[[ConsoleCall, ServiceKey], Awaitable[Steered]] = _unsteered
         """Finds the instances on which a rollout would undo a change. It must not raise."""
+        self.inbox_sources: list[Callable[[ConsoleCall], Awaitable[Sequence[SearchHit]]]] = []
+        """Find what awaits the caller's approval, besides proposals. They must not raise."""
         self.user_warnings: Callable[[ConsoleCall], Awaitable[Mapping[str, str]]] = _no_warnings
         """Finds what each user would leave behind if removed, as a sentence. It must not raise."""
         self.item_rollout: ItemRollout | None = None

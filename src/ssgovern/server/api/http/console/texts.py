@@ -91,7 +91,8 @@ OWN_TEXTS = {
         "修改后，所有已登录的地方都需要用新密码重新登录。",
     ),
     "open_access": Text(
-        "No log-in: this node listens on this machine only", "无需登录：本节点只监听本机"
+        "No login: this node is open only to this machine",
+        "无需登录（仅限本机访问）",
     ),
     "live": Text("Live", "实时"),
     "connecting": Text("Connecting", "正在连接"),
@@ -101,7 +102,7 @@ OWN_TEXTS = {
         "连接已断开。如果你做了修改，请检查是否已保存。",
     ),
     "lost_text": Text(
-        "Showing data from {time}. Trying to reconnect…", "您看到的是旧数据（{time}）。正在重连……"
+        "Showing data from {time}. Trying to reconnect…", "你看到的是旧数据（{time}）。正在重连……"
     ),
     "try_now": Text("Try now", "立即重试"),
     "no_script": Text(
@@ -275,7 +276,7 @@ OWN_TEXTS = {
     # --- services
     "search": Text("Search services and instances", "搜索服务和实例"),
     "search_hint": Text(
-        "service, address or instance id — press /", "服务名、地址或实例 id，按 / 聚焦"
+        "Search by service, address or instance id", "按服务名、地址或实例 ID 搜索"
     ),
     "found": Text("Instances found", "找到的实例"),
     "found_more": Text(
@@ -287,6 +288,7 @@ OWN_TEXTS = {
     "only_attention": Text("Only those that need attention", "仅需要关注的"),
     "name": Text("Name", "名称"),
     "traffic": Text("In traffic", "可用情况"),
+    "instance_calls": Text("Calls", "调用"),
     "revision": Text("Revision", "修订"),
     "none_need_attention": Text("No service needs attention", "没有需要关注的服务"),
     "no_match": Text("No service or instance matches", "没有匹配的服务或实例"),
@@ -601,7 +603,10 @@ OWN_TEXTS = {
         "{id} expired: its heartbeats or its connection stopped, or it stayed unhealthy",
         "{id} 已过期：心跳或连接中断，或长时间不健康",
     ),
-    "event_left": Text("{id} left with its session", "{id} 随会话离开"),
+    "event_left": Text(
+        "{id} was removed because its program disconnected",
+        "{id} 因其程序断开连接而被移除",
+    ),
     "event_unhealthy": Text("{id} became unhealthy", "{id} 变为不健康"),
     "event_out_of_service": Text("{id} was taken out of service", "{id} 已下线"),
     "event_in_service": Text("{id} is in service again", "{id} 已重新上线"),
@@ -714,7 +719,7 @@ OWN_TEXTS = {
     "revoked": Text("revoked", "已吊销"),
     "active": Text("active", "有效"),
     "built_in": Text("built in", "内置"),
-    "you": Text("you", "您"),
+    "you": Text("you", "你"),
     "remove": Text("Remove", "删除"),
     "change": Text("Change", "更改"),
     "save": Text("Save", "保存"),
@@ -766,7 +771,7 @@ OWN_TEXTS = {
     ),
     "not_yourself": Text(
         "this would lock you out: have another admin do it",
-        "这会使您无法再管理：请由其他管理员操作",
+        "这会使你无法再管理：请由其他管理员操作",
     ),
     "sheet_users_add": Text("Add a user", "添加用户"),
     "sheet_users_roles": Text("Roles of {name}", "{name} 的角色"),

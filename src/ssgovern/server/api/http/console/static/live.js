@@ -356,12 +356,12 @@
   }
   // Submit a chosen file as base64 in a hidden field.
   document.addEventListener("change", (e) => {
-    const { into, most } = e.target.dataset;
+    const { into, most, tooLarge } = e.target.dataset;
     if (into === undefined) return;
     const field = e.target.form.elements[into],
       file = e.target.files[0];
     field.value = "";
-    e.target.setCustomValidity(file && file.size > Number(most) ? `> ${most}` : "");
+    e.target.setCustomValidity(file && file.size > Number(most) ? tooLarge : "");
     if (!file || !e.target.reportValidity()) return;
     const reader = new FileReader();
     reader.onload = () => {
