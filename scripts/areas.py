@@ -40,7 +40,8 @@ AREAS = {
     "cli": "cli[/.]|command|demo|programs_page",
     "node": "unit/(server/node|server/api|compiled)|processes|faults",
     "storage": "storage|wal_|backup|kill|power_cut|old_directories|disk",
-    "cluster": "cluster|controller|raft|replication|founding|upgrade|doctor|health|regressions",
+    "cluster": "cluster|controller|raft|replication|founding|upgrade|doctor|health|regressions"
+    "|homes|growth",
     "bridges": "migrate|kubernetes|sites",
     "simulator": "sim",
     "packaging": "install|image|release.py|extras|extension|new_registry|tutorials|unit/test_"

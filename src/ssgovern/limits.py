@@ -121,6 +121,8 @@ OWNERS_PER_INSTANCE_MAX = 256
 """Sessions and leases that own one instance. At the limit, a new owner evicts the oldest owner."""
 SUBSCRIPTIONS_PER_SESSION_MAX = 10_000
 """Subscriptions of one session. Further ones fail with `LimitExceededError`."""
+HOME_CLIENTS_PER_SERVICE_MAX = 200
+"""Clients of one service whose subscriptions its primary relays. Further ones use other nodes."""
 SERVICES_PER_PATTERN_MAX = 100_000
 """Services that a pattern may match on one node. Subscribing to a wider pattern fails."""
 HISTORY_CHANGES_PER_SHARD = 512
@@ -308,6 +310,10 @@ APPLIED_DEPARTED_MS = 5_000
 During this time, a request that waits until all subscribers have applied a change also waits for
 the disconnected one.
 """
+AWAIT_APPLIED_FENCED_MS = 1_500
+"""After a node has failed, no wait succeeds for this long, so that its subscribers can move."""
+AWAIT_APPLIED_FENCED_POLLED_MS = 4_500
+"""The same in a cluster with starters, which notice only after 8 s that their node hangs."""
 AWAIT_APPLIED_MAX = 648
 """How many requests on one node may be waiting until subscribers have applied a change. These
 places are divided fairly among the clients.

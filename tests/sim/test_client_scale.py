@@ -1,56 +1,67 @@
-"""The SDK's choice of nodes, on shard maps that the controller has placed."""
+"""The choice of nodes by clients and relays, on shard maps that the controller has placed."""
 
 from __future__ import annotations
 
-from itertools import islice
+import pytest
 
 from ssgovern.sim.cores.client_scale import (
+    ClientLoads,
     client_map,
     count_loads,
-    count_moves,
     measure,
     model_clients,
+    moved_share,
     placed_cluster,
 )
 
 _CLIENTS = 500
+_CLIENTS_PER_NODE = 667
 
 
-def test_a_client_of_three_nodes_needs_one_connection() -> None:
-    """The primary of a client's instance serves all its subscriptions if it has every shard."""
-    loads = count_loads(model_clients(_CLIENTS), client_map(placed_cluster(3)))
-    assert loads.connections.total() == _CLIENTS
+def _loads(nodes: int, order: int, largest: int) -> ClientLoads:
+    clients = model_clients(_CLIENTS_PER_NODE * nodes, largest=largest)
+    return count_loads(clients, client_map(placed_cluster(nodes, order)))
 
 
-def test_heartbeats_hardly_grow_with_the_cluster() -> None:
+@pytest.mark.slow
+@pytest.mark.parametrize("largest", [0, 2_000], ids=["small services", "one of 2,000"])
+@pytest.mark.parametrize("order", [0, 1, 2], ids=["founded together", "order 1", "order 2"])
+def test_a_nodes_load_hardly_grows_with_the_company(order: int, largest: int) -> None:
+    """With as many clients for each node, the busiest of 100 has half as much more as that of 3."""
+    few = _loads(3, order, largest)
+    for nodes in (12, 100):
+        many = _loads(nodes, order, largest)
+        assert max(many.connections.values()) <= 1.5 * max(few.connections.values())
+        assert max(many.common_pushes.values()) <= 1.5 * max(few.common_pushes.values())
+
+
+def test_a_client_needs_one_connection() -> None:
+    """Three nodes relay nothing, and 16 add only the connections of their relays."""
+    three = count_loads(model_clients(_CLIENTS), client_map(placed_cluster(3)))
+    assert (three.connections.total(), any(three.copies.values())) == (_CLIENTS, False)
+    many = count_loads(model_clients(_CLIENTS), client_map(placed_cluster(16)))
+    assert many.connections.total() < _CLIENTS + 16 * 15
+
+
+def test_heartbeats_hardly_grow_without_homes() -> None:
     """With 16 nodes a client needs under five connections, and no node serves twice its share."""
-    clients = islice(model_clients(100_000), _CLIENTS)
-    loads = count_loads(clients, client_map(placed_cluster(16)))
+    loads = count_loads(model_clients(_CLIENTS), client_map(placed_cluster(16)), has_homes=False)
     assert loads.connections.total() < 5 * _CLIENTS
     assert sum(loads.beats_per_s().values()) < 1.2 * _CLIENTS
-    assert max(loads.subscriptions.values()) < 2 * loads.subscriptions.total() / 16
+    assert max(loads.common_pushes.values()) < 0.6 * _CLIENTS
 
 
-def test_equal_clients_use_several_copies() -> None:
-    """Clients that all follow the same ten services do not all choose the same nodes."""
-    loads = count_loads(model_clients(_CLIENTS), client_map(placed_cluster(16)))
-    assert loads.busiest_copy_share() < 0.6
-
-
-def test_feeds_move_only_when_the_map_gives_a_reason() -> None:
-    """An unchanged map moves no feed, and a new node about its share of them."""
+def test_a_new_node_takes_about_its_share_of_the_clients() -> None:
+    """The other clients keep their homes."""
     cluster = placed_cluster(16)
     before = client_map(cluster)
-    clients = list(islice(model_clients(100_000), _CLIENTS))
-    assert count_moves(iter(clients), before, before) == (0.0, 0.0)
     cluster.join(17, "machine-1")
     cluster.settle()
-    forced, chosen = count_moves(iter(clients), before, client_map(cluster))
-    assert 0.0 < forced + chosen < 3 / 17
+    assert 0.0 < moved_share(model_clients(2_000), before, client_map(cluster)) < 3 / 17
 
 
 def test_the_command_reports_every_figure() -> None:
     """The measurement runs from placement to the loss of a node."""
-    figures = dict(measure(clients=100, nodes=4, skew=1.0))
-    assert 1.0 < float(figures["connections per client"]) <= 2.0
-    assert "must move" in figures["one node lost"]
+    figures = dict(measure(list(model_clients(100, skew=1.0)), nodes=4, order=1))
+    assert 1.0 < float(figures["connections per client"]) < 1.2
+    assert "of the clients move" in figures["one node lost"]

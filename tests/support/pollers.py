@@ -216,6 +216,7 @@ def with_polled_cluster(
     *,
     token: str | None = None,
     seed: int = 0,
+    shards: int = 8,
 ) -> None:
     """Run a test in a process of its own, once the cluster is whole. `token` is the admin's."""
     outcome: list[BaseException | None] = []
@@ -243,7 +244,7 @@ def with_polled_cluster(
         except* Exception as errors:  # noqa: BLE001 - raised again outside the simulation
             outcome.append(errors.exceptions[0])
 
-    with few_shards(8), World(seed) as world:
+    with few_shards(shards), World(seed) as world:
         cluster = PolledCluster(world)
         for number in range(1, size + 1):
             node = partial(cluster.run_node, number, settings_of(number))

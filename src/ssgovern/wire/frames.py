@@ -61,6 +61,7 @@ class MessageType(IntEnum):
     DELTA = 41
     CURRENT = 42
     APPLIED = 43
+    INTERRUPTED = 44
     STATUS = 50
     SHARD_MAP = 51
     """A request for the shard map. A node also pushes this type when the map changes."""

@@ -199,6 +199,7 @@ PUSHES: dict[MessageType, Message] = {
         service=KEY, epoch=1, since=2, revision=300, upserted=[FULL], removed=["b", "c"]
     ),
     MessageType.CURRENT: native_pb2.Current(service=KEY, epoch=1, revision=300),
+    MessageType.INTERRUPTED: native_pb2.Interrupted(subscription_ids=[3, 300]),
     MessageType.GOODBYE: native_pb2.GoodbyeRequest(),
     **cluster_messages.PUSHES,
     **applied_messages.PUSHES,
@@ -340,6 +341,10 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
         cases[name] = node, encode(node)
     for name, part in (
         ("subscribe-features", native_pb2.SubscribeRequest(service=KEY, features="rules=1")),
+        ("subscribe-relay", native_pb2.SubscribeRequest(service=KEY, relay=True, relay_for="web")),
+        ("hello-relays", native_pb2.HelloResponse(relays=True)),
+        ("await-other-nodes", applied_pb2.AwaitAppliedRequest(service=KEY, nodes=[2, 300])),
+        ("applied-other-nodes", applied_pb2.AwaitAppliedResponse(nodes={300: {"applied": True}})),
         ("register-reach", native_pb2.RegisterRequest(reach=[KEY])),
         ("renew-reach", native_pb2.RenewRequest(reach=[KEY])),
         ("read-shard-optional", native_pb2.ReadShardRequest(optional=["transactions"])),

@@ -1,7 +1,7 @@
 """The node's one copy of each service and item that its polling programs follow (ADR 99).
 
-It creates the copies, spreads them over the node's relay clients, ends the unused ones, and answers
-waits and listings for their subscribers. Callers check access rights.
+It creates the copies, ends the unused ones, and answers waits and listings for their subscribers.
+Callers check access rights.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from ssgovern.capabilities.polling.shared_copy import CopyContext, SharedCopy
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.errors import OverloadedError, ShuttingDownError, SsGovernError, UnavailableError
 from ssgovern.model import LogPosition, NodeId, ServiceKey, shard_of
-from ssgovern.model.topics import split_group, topic_of
+from ssgovern.model.topics import split_group
 from ssgovern.sdk.client.capability import in_namespace
 from ssgovern.sdk.client.operating.delivery import CONFIRM_S
 from ssgovern.sdk.client.registry import Registry
@@ -36,14 +36,12 @@ from ssgovern.wire.pb import native_pb2, raw_pb2
 
 _logger = logging.getLogger("ssgovern.polling")
 
-_PER_RELAY_MAX = limits.SUBSCRIPTIONS_PER_SESSION_MAX // 4
-"""A service needs up to three subscriptions, and one poll can add a few hundred copies."""
 _UNUSED_S = 60.0
 """Longer than a program's restart, and than the pause between its reads of report settings."""
 
 
 class SharedCopies:
-    """The copies of one node. Call `make_room` before adding some, and `sweep` now and then."""
+    """The copies of one node. Call `open` before adding some, and `sweep` now and then."""
 
     def __init__(
         self,
@@ -66,9 +64,7 @@ class SharedCopies:
         self._loop = asyncio.get_running_loop()
         self._services: dict[ServiceKey, dict[Trials, SharedService]] = {}
         self._items: dict[ServiceKey, SharedItem] = {}
-        self._relays: dict[Registry, dict[ServiceKey, None]] = {}
-        """Each of the node's clients, with the topics that it feeds."""
-        self._opening = asyncio.Lock()
+        self._relay: Registry | None = None
         self._is_closed = False
         self._awaited: dict[ServiceKey, tuple[LogPosition, float]] = {}
         """The position of each topic's last wait, and until when that concerns a new copy."""
@@ -80,12 +76,10 @@ class SharedCopies:
 
     # --- the copies ------------------------------------------------------------------------
 
-    async def make_room(self) -> None:
-        """Open a relay unless one has room for the copies of a poll. Raises SsGovernError."""
-        if not self._has_room():
-            async with self._opening:
-                if not self._has_room():
-                    self._relays[await self._cluster.relay(self._node)] = {}
+    async def open(self) -> None:
+        """Open the node's relay, unless it is open. Raises SsGovernError."""
+        if self._relay is None:
+            self._relay = (await self._cluster.relay(self._node)).registry
         if self._is_closed:
             raise ShuttingDownError("this node is stopping")
 
@@ -101,21 +95,19 @@ class SharedCopies:
         """Return the copy of a service for the audience of some trials."""
         known = self._services.get(key, {})
         if (found := known.get(trials)) is None:
-            # The copies of one service must read the same subscriptions.
-            other = next(iter(known.values()), None)
-            found = SharedService(key, trials, other.context if other else self._context(key))
+            found = SharedService(key, trials, self._context(key))
             self._services.setdefault(key, known)[trials] = found
         return found
 
     def item(self, key: ServiceKey) -> SharedItem:
         """Return the copy of an item."""
         if (found := self._items.get(key)) is None:
-            found = self._items[key] = SharedItem(key, self._context(topic_of(CONFIG, key)))
+            found = self._items[key] = SharedItem(key, self._context(key))
         return found
 
     async def read_item(self, key: ServiceKey) -> ConfigVersion | None:
         """Return an item's present version, without a secret's content. Raises SsGovernError."""
-        await self.make_room()
+        await self.open()
         self.check_item(key)
         item = self.item(key)
         item.used_s = self._loop.time()
@@ -147,9 +139,6 @@ class SharedCopies:
         services = (copy for each in self._services.values() for copy in each.values())
         return chain(services, self._items.values())
 
-    def _has_room(self) -> bool:
-        return any(len(topics) < _PER_RELAY_MAX for topics in self._relays.values())
-
     def _check(self, key: ServiceKey, known: Collection[ServiceKey], kind: str) -> None:
         if key not in known and len(known) >= self._followed_max:
             raise OverloadedError(
@@ -158,10 +147,9 @@ class SharedCopies:
                 limit=self._followed_max,
             )
 
-    def _context(self, topic: ServiceKey) -> CopyContext:
-        relay = min(self._relays, key=lambda each: len(self._relays[each]))
-        self._relays[relay][topic] = None
-        return CopyContext(in_namespace(relay, topic.namespace), self._start, self._pause_s)
+    def _context(self, key: ServiceKey) -> CopyContext:
+        assert self._relay is not None, "callers have awaited `open`"
+        return CopyContext(in_namespace(self._relay, key.namespace), self._start, self._pause_s)
 
     def _drop(self, copy: SharedCopy) -> None:
         if copy.has_failed:
@@ -169,13 +157,10 @@ class SharedCopies:
         copy.close()
         if isinstance(copy, SharedService):
             del self._services[copy.key][copy.trials]
-            if self._services[copy.key]:
-                return
-            del self._services[topic := copy.key]
+            if not self._services[copy.key]:
+                del self._services[copy.key]
         else:
-            topic = self._items.pop(copy.key).topic
-        for topics in self._relays.values():
-            topics.pop(topic, None)
+            del self._items[copy.key]
 
     # --- waits and listings (`Relay`) ------------------------------------------------------
 

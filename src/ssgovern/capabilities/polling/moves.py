@@ -18,15 +18,19 @@ from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, SessionId
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.server.api.foreign.port_loads import SETTLED_S, TOLERATED_CLIENTS, PortLoads, surplus
+from ssgovern.server.api.foreign.port_loads import (
+    POLLING,
+    SETTLED_S,
+    TOLERATED_CLIENTS,
+    PortLoads,
+    surplus,
+)
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb.polling_pb2 import ProgramsMoved, ProgramsMovedResponse
 
 _logger = logging.getLogger("ssgovern.polling")
 
-LOAD_NAME = "polling"
-"""The key of the number of programs in `PortLoads.connections`."""
 _ROUND_S = 5.0
 _BATCH_S = 0.1
 
@@ -91,10 +95,10 @@ class Moves:
         while True:
             count = 0
             if len(self._movable) > TOLERATED_CLIENTS and self._maybe_oldest() is not None:
-                others = await loads.serving(LOAD_NAME, loads.peers())
+                others = await loads.serving(POLLING, loads.peers())
                 own = loads.own()
-                own.connections[LOAD_NAME] -= len(self._leaving)
-                count = surplus(LOAD_NAME, own, others)
+                own.connections[POLLING] -= len(self._leaving)
+                count = surplus(POLLING, own, others)
             if count and not was_moving:
                 _logger.info("moving about %d polling programs to nodes that have fewer", count)
             was_moving = count > 0

@@ -144,8 +144,12 @@ class Poll:
         now_s = asyncio.get_running_loop().time()
         if self._deadline_s <= now_s:
             return False
+        fitness = self._context.backend.fitness
+        was_sending_away = fitness.sends_away
         is_woken = await self._signal.wait(min(self._deadline_s, self._held_until_s) - now_s)
         self._signal.clear()
+        if fitness.sends_away and not was_sending_away:
+            return False
         return (is_woken or self._held_until_s < self._deadline_s) and self.is_latest
 
     # --- changes ---------------------------------------------------------------------------

@@ -103,6 +103,8 @@ class Programs:
         self._wakeups = Wakeups()
         self._programs: dict[SessionId, Program] = {}
         self.applied.relay = self.copies
+        self._unfit_since_s: float | None = None
+        backend.fitness.listeners[self._on_unfit] = None
         context.access.listeners.append(self._on_rights)
         start(self._sweep())
         start(self.moves.rebalance())
@@ -128,7 +130,7 @@ class Programs:
         """
         if session_id not in self._programs:
             await self._room.admit(caller, until_s)
-        await self.copies.make_room()
+        await self.copies.open()
         if session_id not in self._programs:
             self._room.acquire(caller)
             self._programs[session_id] = Program(session_id, caller)
@@ -190,6 +192,14 @@ class Programs:
             if program is not None and 0 < program.serial < serial:
                 items = program.items if program.has_joint_items else None
                 self.end(program, program.services, items)
+
+    def _on_unfit(self) -> None:
+        """End the open polls at once, because the cluster's waits no longer ask this node."""
+        since_s = self.dismissals.fitness.since_s
+        if self._unfit_since_s != since_s:
+            self._unfit_since_s = since_s
+            for each in self.copies.everyone:
+                each.wake_poll()
 
     def _on_rights(self, _changed: Sequence[Principal]) -> None:
         self.rights_revision += 1

@@ -9,11 +9,11 @@ from contextvars import Context
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
-from ssgovern.capabilities.polling.moves import LOAD_NAME
 from ssgovern.capabilities.polling.room import Room
 from ssgovern.errors import PermissionDeniedError, UnavailableError
 from ssgovern.model import SessionId
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.server.api.foreign.port_loads import POLLING
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.server.service.registry import RegistryService
@@ -48,7 +48,7 @@ class PollingService:
     async def running(self, context: RunContext[Any, None]) -> AsyncIterator[None]:
         """Serve programs during the block, and own their tasks."""
         room = Room(context.config, context.descriptors, context.admission)
-        context.loads.connections[LOAD_NAME] = room.__len__
+        context.loads.connections[POLLING] = room.__len__
         async with TaskGroup() as tasks:
             self._running = context, room, tasks
             try:

@@ -148,7 +148,8 @@ class CapabilityClient:
 
     def introduce(self, *, service: str = "", roles: str = "") -> None:
         """Send the nodes this program's service, or its part in enforcing rules."""
-        self._client._session.introduce(service=service, roles=roles)
+        key = ServiceKey(self._client.namespace, DEFAULT_GROUP, service)
+        self._client._session.introduce(service=key, roles=roles)
 
     async def local_host(self, *, timeout: float | None = None) -> str:
         """Wait for a connection to a node; return its local address. Raises UnavailableError."""

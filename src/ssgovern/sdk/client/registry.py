@@ -158,7 +158,7 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
             zone=zone,
             timeout_s=timeout_s,
         )
-        session.introduce(service=service_of_run())
+        session.introduce(service=ServiceKey(namespace, DEFAULT_GROUP, service_of_run()))
         if isinstance(runtime, RealRuntime):
             _CLIENTS.add(self)
         self._pending: dict[Pending, None] = {}
@@ -426,7 +426,7 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
             ]
         wanted = [(key, checked(instance)) for key, instance in wanted]
         if len({key.service for key, _ in wanted}) == 1:
-            self._session.introduce(service=wanted[0][0].service)
+            self._session.introduce(service=wanted[0][0])
         outcomes = await BatchRegistration(self._session, self._holdings).register(wanted, deadline)
         found = [
             outcome

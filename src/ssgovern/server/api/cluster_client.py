@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from typing import TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from google.protobuf.message import Message
 
@@ -20,7 +20,7 @@ from ssgovern.errors import ShuttingDownError, SsGovernError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId, check_name
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.session import ClientSession
-from ssgovern.sdk.client.following.view import DocumentView, PositionView
+from ssgovern.sdk.client.following.view import DocumentView, PositionView, TopicView, view_of
 from ssgovern.sdk.client.following.watch import Target
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.operating import all_nodes
@@ -36,6 +36,14 @@ from ssgovern.transport.shares import Shares
 M = TypeVar("M", bound=Message)
 
 
+class RelayClient(NamedTuple):
+    """The client through which a node follows topics for its subscribers."""
+
+    registry: Registry
+    session: ClientSession
+    watches: Watches
+
+
 class ClusterClient:
     """A node's client of its own cluster. Used from the node's loop only.
 
@@ -48,7 +56,8 @@ class ClusterClient:
         self._registry: Registry | None = None
         self._followers: dict[tuple[type[DocumentView], int], Registry] = {}
         """Extra clients used only for subscriptions, by `DocumentView` class and number."""
-        self._relays: list[Registry] = []
+        self._relay: Registry | None = None
+        self.relay_view_of: Callable[[ServiceKey], TopicView[Any]] = view_of
         self._opening = asyncio.Lock()
         self._closed = False
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
@@ -83,20 +92,22 @@ class ClusterClient:
         self._check_open()
         return self._connect(namespace=namespace, client_name=client_name)
 
-    async def relay(self, node: NodeId) -> Registry:
-        """Open a client that follows topics for the subscribers of this node, whose id is `node`.
+    async def relay(self, node: NodeId) -> RelayClient:
+        """Return the client that follows topics for the subscribers of this node, which is `node`.
 
         It reads from this node where it can, and no holder counts it as a subscriber. Raises the
         same errors as `registry`.
         """
         async with self._opening:
             self._check_open()
-            relay = self._connect()
-            relay._session._nodes.spread.local = node
-            await relay.open()
-            relay._session.introduce(roles=RELAY_ROLE)
-            self._relays.append(relay)
-            return relay
+            if self._relay is None:
+                relay = self._connect()
+                relay._session._nodes.spread.local = node
+                relay._watches.view_of = self.relay_view_of
+                await relay.open()
+                relay._session.introduce(roles=RELAY_ROLE)
+                self._relay = relay
+            return RelayClient(self._relay, self._relay._session, self._relay._watches)
 
     async def events_of(self, namespace: str, only: EventFilter, timeout_ms: int) -> EventPage:
         """Return the newest events of a namespace that pass a filter, as many as a page holds."""
@@ -151,7 +162,7 @@ class ClusterClient:
         """Close all clients. Safe to call if they were never opened."""
         self._closed = True
         async with self._opening, TaskGroup() as tasks:
-            for client in (self._registry, *self._followers.values(), *self._relays):
+            for client in (self._registry, *self._followers.values(), self._relay):
                 if client is not None:
                     tasks.create_task(client.close())
 

@@ -11,14 +11,16 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
+from ssgovern import limits
 from ssgovern.compiled import HOT_PATH
 from ssgovern.components import installed
 from ssgovern.core.controller.access import AccessState
+from ssgovern.core.controller.state import NodesFenced, Record
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import SessionTable, SessionTiming
 from ssgovern.core.registry.state import ShardState
@@ -40,6 +42,8 @@ from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.foreign.port_loads import PortLoads
+from ssgovern.server.api.home.copies import HomeCopies
+from ssgovern.server.api.home.requests import Home
 from ssgovern.server.api.native.capabilities import before_forwarding
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.server import NativeServer
@@ -254,6 +258,7 @@ class Node:
         self.metadata = Metadata()
         self.cluster: ClusterMembership | None = None
         """The membership, if this node is configured with peers."""
+        self.home: Home | None = None
         self.process_sources = ProcessSources()
         self.health: HealthMonitor
         self.port_loads: PortLoads
@@ -339,6 +344,7 @@ class Node:
         )
         client._session.before_call = before_forwarding
         client._session._nodes.warns_of_waiting = False
+        client._session._nodes.spread.uses_home = False
         return client
 
     # --- recovery --------------------------------------------------------------------------
@@ -498,6 +504,7 @@ class Node:
                 map_version=placement.map_version,
                 wants_applied=True,
                 one_way_heartbeats=True,
+                relays=cluster is not None,
             ),
             status=self.status,
             end_refused=self._session_driver,
@@ -517,8 +524,22 @@ class Node:
             descriptors=self.descriptors,
         )
         self.server.observing.events.cluster = self.cluster_events
+        if cluster is not None:
+            self._assemble_home(placement)
         self._assemble_port_loads()
         self._assemble_health()
+
+    def _assemble_home(self, placement: ShardPlacement) -> None:
+        copies = self.push.relayed = HomeCopies(
+            self.membership.identity.node_id,
+            self.push,
+            self.cluster_client,
+            placement.keeps,
+            self._push_driver.offer,
+            self.server.offloader.begin,
+        )
+        most = self._config.limits.followed_max
+        self.home = self.server.home = Home(copies, self.fitness, self.server.subscribed, most)
 
     def _assemble_port_loads(self) -> None:
         self.port_loads = PortLoads(
@@ -531,6 +552,14 @@ class Node:
         self.overload.on_overload = self.port_loads.on_overload
         if self.cluster is not None:
             self.cluster.on_port_load = self.port_loads.answer
+            self.metadata.record_listeners.append(self._on_records)
+
+    def _on_records(self, records: Sequence[Record]) -> None:
+        if any(isinstance(each.change, NodesFenced) for each in records):
+            pause_ms = limits.AWAIT_APPLIED_FENCED_MS
+            if self.port_loads.is_another_polled:
+                pause_ms = limits.AWAIT_APPLIED_FENCED_POLLED_MS
+            self.push.applied.doubted_until_s = asyncio.get_running_loop().time() + pause_ms / 1000
 
     def _assemble_health(self) -> None:
         own = OwnFacts(
@@ -596,6 +625,8 @@ class Node:
                 group.create_task(self._session_driver.run(self.server), name="sessions"),
                 group.create_task(self.run_access(), name="access"),
             ]
+            if self.home is not None:
+                tasks.append(group.create_task(self.home.run(), name="home"))
             if self._config.http.port or self._config.protocols:
                 tasks.append(group.create_task(self.port_loads.run(), name="port-loads"))
             snapshots = group.create_task(self._snapshot_driver.run(), name="snapshots")

@@ -37,6 +37,7 @@ from ssgovern.server.service.relayed import (
     RelayedSubscriber,
     RelayedWait,
 )
+from ssgovern.server.service.relayed_topic import RelayedTopics
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import applied_pb2
@@ -59,6 +60,7 @@ class PushQueue(Protocol):
     """The part of `PushService` that tracks undelivered pushes."""
 
     subscriptions: SubscriptionTable[PushReceiver]
+    relayed: RelayedTopics
 
     def is_unsent(self, key: ServiceKey) -> bool:
         """Whether a change of a service is queued or being pushed."""
@@ -96,6 +98,7 @@ class Wait:
 
     __slots__ = (
         "answer",
+        "began_s",
         "deadline_s",
         "is_over",
         "key",
@@ -117,6 +120,8 @@ class Wait:
         self.position = position
         self.deadline_s = deadline_s
         self.answer = answer
+        self.began_s = math.inf
+        """When it was first checked."""
         self.target: LogPosition | None = None
         """The position that subscribers must reach; None until this node applies `position`."""
         self.laggards: _Laggards | None = None
@@ -161,6 +166,8 @@ class AppliedPositions:
         self._relays: dict[PushReceiver, None] = {}
         """The connections of nodes' relays, which are no subscribers themselves."""
         self.relay: Relay = NoRelay()
+        self.doubted_until_s = -math.inf
+        """Until then, the subscribers of a failed node may not have reached another one."""
         self.wake: Callable[[], None] = _nothing
         """Wakes the task that rechecks pending waits and asks subscribers for their positions."""
         self.on_delay: Callable[[float], None] = _ignore
@@ -344,6 +351,8 @@ class AppliedPositions:
 
     def _end(self, wait: Wait) -> None:
         wait.is_over = True
+        if not self._registry.placement.holds(shard_of(*wait.key)):
+            self._push.relayed.on_waited(wait.key, wait.position)
         self._shares.release(wait.who)
         waits = self._waits[wait.key]
         del waits[wait]
@@ -352,8 +361,12 @@ class AppliedPositions:
 
     def _is_applied(self, wait: Wait, now_s: float) -> bool:
         """Whether all subscribers have applied the position; if not, prompt the lagging ones."""
-        if wait.target is None:
-            wait.target = self._target(wait.key, wait.position)
+        wait.began_s = min(wait.began_s, now_s)
+        if now_s < self.doubted_until_s:
+            wait.target = None
+            return False
+        if wait.target is None or self._push.relayed.is_awaited(wait.key):
+            wait.target = self._target(wait.key, wait.position, now_s - wait.began_s)
             if wait.target is None:
                 return False
         laggards = wait.laggards
@@ -369,13 +382,17 @@ class AppliedPositions:
             self._rouse(wait, laggards, now_s)
         return not (laggards or is_held_up) and wait.relayed.is_applied(self.relay)
 
-    def _target(self, key: ServiceKey, position: LogPosition) -> LogPosition | None:
+    def _target(
+        self, key: ServiceKey, position: LogPosition, waited_s: float
+    ) -> LogPosition | None:
         """Return the position that a subscriber must report to satisfy a wait for `position`.
 
         If the service last changed before `position`, the result is the position of that change,
         because no later position was pushed for the service. Returns None if this node has not
         applied `position` yet.
         """
+        if self._push.relayed.covers(key):
+            return self._push.relayed.target(key, position, waited_s)
         if not self._registry.placement.holds(shard_of(*key)):
             return position
         state = self._registry.state_of(key)

@@ -10,11 +10,13 @@ Owned by one driver, which alternates between `next_change` and `catch_up`.
 A shard may leave the node and return. Its subscriptions are suspended while it is away, and its
 subscribers are caught up when it returns. Invariant: only the shard's real state is pushed, and in
 particular an absent shard's services are never reported as empty.
+
+A client's home also pushes the topics of other shards, from the copies in `relayed`.
 """
 
 from __future__ import annotations
 
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Iterable, Iterator
 from itertools import islice
 from typing import Any
@@ -37,12 +39,13 @@ from ssgovern.model import (
 from ssgovern.server.service.applied import AppliedPositions, position_at
 from ssgovern.server.service.companions import companions_of
 from ssgovern.server.service.placement import ALL_SHARDS, check_holds
+from ssgovern.server.service.push_frames import change_frames, current_frames, snapshot_frames
 from ssgovern.server.service.receiver import PushReceiver
 from ssgovern.server.service.registry import RegistryService
-from ssgovern.wire import handmade
-from ssgovern.wire.codec import encode, key_to_wire
+from ssgovern.server.service.relayed_topic import NoRelayedTopics, RelayedTopic, RelayedTopics
+from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_message
-from ssgovern.wire.pb import native_pb2, raw_pb2
+from ssgovern.wire.pb import raw_pb2
 
 
 class Suspended:
@@ -73,6 +76,9 @@ class PushService:
         self._suspended: dict[ShardId, Suspended] = {}
         registry.followers = self
         self.subscriptions: SubscriptionTable[PushReceiver] = SubscriptionTable()
+        self._patterns: Counter[tuple[str, str, str]] = Counter()
+        """The number of subscriptions to each pattern that is limited to one shard."""
+        self.relayed: RelayedTopics = NoRelayedTopics()
         self.applied = AppliedPositions(registry, self)
         self.pushes = 0
 
@@ -88,7 +94,10 @@ class PushService:
             key = change.topic.key
             if not self.subscriptions.has_audience(key):
                 continue
-            if self._suspended and (suspended := self._suspended.get(shard_of(*key))) is not None:
+            if isinstance(change.topic, RelayedTopic):
+                if change.whole:
+                    self._pending.pop(change.topic, None)
+            elif self._suspended and (suspended := self._suspended.get(shard_of(*key))) is not None:
                 # Do not push while the shard is suspended. Record the topic, so that `resume` sends
                 # its changes since the suspension.
                 suspended.known.setdefault(key, suspended.position)
@@ -108,12 +117,23 @@ class PushService:
             audience = self.subscriptions.audience(service.key)
             if audience:
                 self._in_flight = change
-                state = self._registry.state_of(service.key)
-                position = position_at(state, change.revision)
+                position, frames = self._encode_change(change)
                 self.applied.on_push(service.key, position, change.offered_s)
-                return change, _change_frames(change, state, position.epoch), audience
+                return change, frames, audience
         self._in_flight = None
         return None
+
+    def _encode_change(self, change: TopicChange) -> tuple[LogPosition, list[bytes]]:
+        topic = change.topic
+        if isinstance(topic, RelayedTopic):
+            return topic.position, topic.frames_of(change)
+        state = self._registry.state_of(topic.key)
+        position = position_at(state, change.revision)
+        # The change's epoch is unknown if it is older than all epochs in `epoch_starts`. Use the
+        # epoch just before the oldest known one. If the epoch were left at 0, subscribers would
+        # discard the change as older than their own state.
+        epoch = position.epoch or state.epoch_starts[0].epoch - 1
+        return position, change_frames(change, epoch, companions_of(state, topic.key))
 
     @twin()
     def deliver_all(
@@ -128,7 +148,9 @@ class PushService:
         """Send a change to an up-to-date subscriber, or else mark the subscriber as behind."""
         if subscriber.behind or subscriber in self._unsent_frames or not subscriber.can_push:
             key = change.topic.key
-            if key not in subscriber.behind:
+            if isinstance(change.topic, RelayedTopic):
+                subscriber.behind.setdefault(key, ORIGIN)
+            elif key not in subscriber.behind:
                 state = self._registry.state_of(key)
                 subscriber.behind[key] = position_at(state, change.since)
             return
@@ -152,6 +174,22 @@ class PushService:
         subscriber.behind.setdefault(key, known)
         subscriber.schedule_catch_up()
 
+    def notify(self, subscriber: PushReceiver, type_: int, body: bytes) -> None:
+        """Push a message that is no change, as soon as the subscriber has room."""
+        self._send_later(subscriber, encode_message(Kind.PUSH, type_, 0, body))
+        subscriber.schedule_catch_up()
+
+    def _send_later(self, subscriber: PushReceiver, frames: list[bytes]) -> None:
+        # The list is in reverse order: its last frame is sent first. Put the new frames at the
+        # front, so that a partly sent message is finished before them.
+        self._unsent_frames[subscriber] = frames[::-1] + self._unsent_frames.get(subscriber, [])
+
+    def is_followed(self, target: ServiceKey | Pattern) -> bool:
+        """Whether a topic, or a pattern in one shard, has a subscriber."""
+        if isinstance(target, ServiceKey):
+            return self.subscriptions.has_audience(target)
+        return (target.namespace, target.group, target.prefix) in self._patterns
+
     @property
     def waiting(self) -> int:
         """Number of topics with a queued change."""
@@ -160,11 +198,16 @@ class PushService:
     # --- subscribers -----------------------------------------------------------------------
 
     def subscribe(
-        self, subscriber: PushReceiver, target: Target, known: dict[ServiceKey, LogPosition]
+        self,
+        subscriber: PushReceiver,
+        target: Target,
+        known: dict[ServiceKey, LogPosition],
+        relayed: Iterable[ServiceKey] | None = None,
     ) -> None:
         """Add a subscription. Call `catch_up` for the subscriber afterwards.
 
-        Topics in `known` that the subscriber may not read are pushed as empty.
+        Topics in `known` that the subscriber may not read are pushed as empty. `relayed` has the
+        target's topics, if this node serves it from copies.
 
         Raises ShardMovedError if this node lacks a shard that the target covers, LimitExceededError
         if the pattern covers too many services, OverloadedError if the subscriber is too far behind
@@ -175,10 +218,12 @@ class PushService:
             raise OverloadedError("too many pushes are pending: read them before subscribing again")
         wanted: list[ServiceKey] = []
         if isinstance(target, ServiceKey):
-            check_holds(self._registry.placement, 1 << shard_of(*target))
+            if relayed is None:
+                check_holds(self._registry.placement, 1 << shard_of(*target))
             wanted.append(target)
         else:
-            wanted += islice(self._covered(target), most + 1)
+            covered = self._covered(target) if relayed is None else filter(target.matches, relayed)
+            wanted += islice(covered, most + 1)
             if len(wanted) > most:
                 raise LimitExceededError(
                     f"{target} covers more than {most} services", field="pattern", limit=most
@@ -189,8 +234,16 @@ class PushService:
             # removal must be pushed.
             wanted += known
         self.subscriptions.add(subscriber, target)
+        self._count(target, 1)
         for key in wanted:
             subscriber.behind[key] = known.get(key, ORIGIN)
+
+    def _count(self, target: Target, added: int) -> None:
+        if isinstance(target, MaskedPattern) and target.shards.bit_count() == 1:
+            name = target.pattern.namespace, target.pattern.group, target.pattern.prefix
+            self._patterns[name] += added
+            if not self._patterns[name]:
+                del self._patterns[name]
 
     def _covered(self, target: Pattern | MaskedPattern) -> Iterator[ServiceKey]:
         pattern = target if isinstance(target, Pattern) else target.pattern
@@ -216,22 +269,22 @@ class PushService:
             if reach.matches(key):
                 readable[key] = position
             else:
-                frames += _snapshot_frames(key, *position, ())
+                frames += snapshot_frames(key, *position, ())
         if frames:
-            # The list is in reverse order: its last frame is sent first. Put the new frames at the
-            # front, so that a partly sent message is finished before them.
-            self._unsent_frames[subscriber] = frames[::-1] + self._unsent_frames.get(subscriber, [])
+            self._send_later(subscriber, frames)
         return readable
 
     def unsubscribe(self, subscriber: PushReceiver, target: Target) -> None:
         """Drop a subscription."""
         self.subscriptions.remove(subscriber, target)
+        self._count(target, -1)
         self.applied.unsubscribed(subscriber, target)
 
     def forget(self, subscriber: PushReceiver, targets: Iterable[Target]) -> None:
         """Drop all state of a disconnected subscriber."""
         for target in targets:
             self.subscriptions.remove(subscriber, target)
+            self._count(target, -1)
         self._unsent_frames.pop(subscriber, None)
         subscriber.behind.clear()
 
@@ -257,16 +310,8 @@ class PushService:
                 if not subscriber.behind:
                     # Free the memory: a dict keeps its hash table after its last key is removed.
                     subscriber.behind.clear()
-                if (
-                    self._suspended
-                    and (suspended := self._suspended.get(shard_of(*key))) is not None
-                ):
-                    # The shard is suspended, and this subscriber may have no copy of the topic.
-                    # Record the topic's position as ORIGIN, which means "has nothing". `resume`
-                    # then sends a full snapshot to all its subscribers.
-                    suspended.known[key] = ORIGIN
+                if not (frames := self._catch_up_frames(subscriber, key, known)):
                     continue
-                frames = self._encode_catch_up(key, known)
                 self.pushes += 1
                 if len(frames) == 1:
                     subscriber.send_push(frames[0])
@@ -275,6 +320,24 @@ class PushService:
             else:
                 return False
         return True
+
+    def _catch_up_frames(
+        self, subscriber: PushReceiver, key: ServiceKey, known: LogPosition
+    ) -> list[bytes]:
+        """Return what a subscriber lacks of a topic; nothing if this node cannot know that."""
+        if (copy := self.relayed.topic(key)) is not None:
+            return copy.catch_up(known)
+        shard = shard_of(*key)
+        if (suspended := self._suspended.get(shard)) is not None:
+            # This subscriber may have no copy of the topic. Record the topic's position as ORIGIN,
+            # which means "has nothing". `resume` then sends a full snapshot to all its subscribers.
+            suspended.known[key] = ORIGIN
+            return []
+        if self._registry.placement.holds(shard) or (
+            self.subscriptions.follows(subscriber, key) and not self.relayed.covers(key)
+        ):
+            return self._encode_catch_up(key, known)
+        return []
 
     # --- shards come and go ----------------------------------------------------------------
 
@@ -293,7 +356,8 @@ class PushService:
         suspended = self._suspended[shard] = Suspended(state.position)
         suspended.known.update(dict.fromkeys(followed, state.position))
         in_flight = [] if self._in_flight is None else [self._in_flight]
-        waiting = [service for service in self._pending if shard_of(*service.key) == shard]
+        own = (topic for topic in self._pending if not isinstance(topic, RelayedTopic))
+        waiting = [topic for topic in own if shard_of(*topic.key) == shard]
         oldest: dict[ServiceKey, LogPosition] = {}
         for change in (*in_flight, *map(self._pending.pop, waiting), *unsent):
             key = change.topic.key
@@ -328,10 +392,7 @@ class PushService:
         service = state.topic(key)
         missing: CatchUp = state.catch_up(key, known)
         if missing.kind == "current":
-            current = native_pb2.Current(
-                service=key_to_wire(key), epoch=epoch, revision=missing.revision
-            )
-            return encode_message(Kind.PUSH, MessageType.CURRENT, 0, encode(current))
+            return current_frames(key, epoch, missing.revision)
         changed_at = 0 if service is None else service.revision
         companions = companions_of(state, key)
         if missing.kind == "delta":
@@ -348,7 +409,7 @@ class PushService:
             return encode_message(Kind.PUSH, MessageType.DELTA, 0, body)
         cached = None if service is None else self._snapshots.get(service, epoch, companions)
         if cached is None:
-            cached = _snapshot_frames(
+            cached = snapshot_frames(
                 key, epoch, missing.revision, missing.upserted, changed_at, companions
             )
             if service is not None:
@@ -399,39 +460,3 @@ class SnapshotCache:
         kept = self._kept.pop(service, None)
         if kept is not None:
             self._bytes -= sum(map(len, kept[1]))
-
-
-def _change_frames(change: TopicChange, state: ShardState, epoch: int) -> list[bytes]:
-    key = change.topic.key
-    if not epoch:
-        # The change's epoch is unknown, because it is older than all epochs in `epoch_starts`. Use
-        # the epoch just before the oldest known one. If the epoch were left at 0, subscribers would
-        # discard the change as older than their own state.
-        epoch = state.epoch_starts[0].epoch - 1
-    documents, companions = change.upserted.values(), companions_of(state, key)
-    if change.whole:
-        return _snapshot_frames(key, epoch, change.revision, documents, 0, companions)
-    body = handmade.delta(key, epoch, change.since, change.revision, documents, change.removed)
-    if companions is not None:
-        # Appending the bytes adds the field, because protobuf merges concatenated messages.
-        body += raw_pb2.RawDelta(companions=companions).SerializeToString()
-    return encode_message(Kind.PUSH, MessageType.DELTA, 0, body)
-
-
-def _snapshot_frames(
-    key: ServiceKey,
-    epoch: int,
-    revision: int,
-    encoded: Iterable[bytes],
-    changed_at: int = 0,
-    companions: native_pb2.Companions | None = None,
-) -> list[bytes]:
-    body = raw_pb2.RawSnapshot(
-        service=key_to_wire(key),
-        epoch=epoch,
-        revision=revision,
-        instances=encoded,
-        service_revision=changed_at,
-        companions=companions,
-    ).SerializeToString()
-    return encode_message(Kind.PUSH, MessageType.SNAPSHOT, 0, body)

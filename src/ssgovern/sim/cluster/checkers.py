@@ -30,6 +30,7 @@ from ssgovern.wire.records import Record, encode_record
 
 if TYPE_CHECKING:
     from ssgovern.core.registry.state import ShardState
+    from ssgovern.sdk.client.connecting.shard_map import ClientMap
     from ssgovern.server.node.membership.metadata import Metadata
     from ssgovern.sim.cluster.scenario import ClusterScenario, NodePlan
     from ssgovern.sim.world.process import Process
@@ -140,7 +141,7 @@ class ClusterChecker(Claims):
         self._primaries: dict[tuple[int, int], str] = {}
         self._metadata: dict[int, bytes] = {}
         self._maps: dict[int, tuple[object, ...]] = {}
-        self._client_maps: dict[str, int] = {}
+        self._client_maps: dict[ClientMap, int] = {}
         self._checks = 0
         self._rng = random.Random(f"{world.seed}/checker")
 
@@ -348,13 +349,13 @@ class ClusterChecker(Claims):
         if self._maps.setdefault(version, rows) != rows:
             self.fail(f"P3: {watch.process.name} has another map with version {version}")
 
-    def on_client_map(self, process: Process, version: int) -> None:
-        """P3: a client's map version never decreases within one incarnation."""
-        incarnation = f"{process.name}/{process.incarnation}"
-        before = self._client_maps.get(incarnation, 0)
+    def on_client_map(self, process: Process, client_map: ClientMap) -> None:
+        """P3: a client's map version never decreases. A node's process has several clients."""
+        incarnation, version = f"{process.name}/{process.incarnation}", client_map.version
+        before = self._client_maps.get(client_map, 0)
         if version < before:
             self.fail(f"P3: client {incarnation} has map {version} after {before}")
-        self._client_maps[incarnation] = version
+        self._client_maps[client_map] = version
 
     # --- sessions ----------------------------------------------------------------------------
 

@@ -111,7 +111,7 @@ class ClusterTaps:
             self._checker.on_map(watch, metadata)
 
     def _client_map(self, process: Process, client_map: ClientMap, *_: object) -> None:
-        self._checker.on_client_map(process, client_map.version)
+        self._checker.on_client_map(process, client_map)
 
     # --- sessions ----------------------------------------------------------------------------
 

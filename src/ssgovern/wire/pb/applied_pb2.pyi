@@ -100,19 +100,28 @@ class ServiceSubscriber(_message.Message):
     def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., features: _Optional[str] = ..., warning: _Optional[str] = ..., roles: _Optional[str] = ..., port: _Optional[str] = ..., stated_address: _Optional[str] = ...) -> None: ...
 
 class AwaitAppliedRequest(_message.Message):
-    __slots__ = ("service", "epoch", "revision", "timeout_ms")
+    __slots__ = ("service", "epoch", "revision", "timeout_ms", "nodes")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     revision: int
     timeout_ms: int
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+    nodes: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., nodes: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AwaitAppliedResponse(_message.Message):
-    __slots__ = ("applied", "lacking", "lacking_total", "silent", "silent_total", "subscribers_total", "node_lacks", "rejected", "rejected_total", "unconfirmed_ports")
+    __slots__ = ("applied", "lacking", "lacking_total", "silent", "silent_total", "subscribers_total", "node_lacks", "rejected", "rejected_total", "unconfirmed_ports", "nodes")
+    class NodesEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: AwaitAppliedResponse
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[_Union[AwaitAppliedResponse, _Mapping]] = ...) -> None: ...
     APPLIED_FIELD_NUMBER: _ClassVar[int]
     LACKING_FIELD_NUMBER: _ClassVar[int]
     LACKING_TOTAL_FIELD_NUMBER: _ClassVar[int]
@@ -123,6 +132,7 @@ class AwaitAppliedResponse(_message.Message):
     REJECTED_FIELD_NUMBER: _ClassVar[int]
     REJECTED_TOTAL_FIELD_NUMBER: _ClassVar[int]
     UNCONFIRMED_PORTS_FIELD_NUMBER: _ClassVar[int]
+    NODES_FIELD_NUMBER: _ClassVar[int]
     applied: bool
     lacking: _containers.RepeatedCompositeFieldContainer[ServiceSubscriber]
     lacking_total: int
@@ -133,4 +143,5 @@ class AwaitAppliedResponse(_message.Message):
     rejected: _containers.RepeatedCompositeFieldContainer[ServiceSubscriber]
     rejected_total: int
     unconfirmed_ports: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, applied: _Optional[bool] = ..., lacking: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., lacking_total: _Optional[int] = ..., silent: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., silent_total: _Optional[int] = ..., subscribers_total: _Optional[int] = ..., node_lacks: _Optional[bool] = ..., rejected: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., rejected_total: _Optional[int] = ..., unconfirmed_ports: _Optional[_Iterable[str]] = ...) -> None: ...
+    nodes: _containers.MessageMap[int, AwaitAppliedResponse]
+    def __init__(self, applied: _Optional[bool] = ..., lacking: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., lacking_total: _Optional[int] = ..., silent: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., silent_total: _Optional[int] = ..., subscribers_total: _Optional[int] = ..., node_lacks: _Optional[bool] = ..., rejected: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., rejected_total: _Optional[int] = ..., unconfirmed_ports: _Optional[_Iterable[str]] = ..., nodes: _Optional[_Mapping[int, AwaitAppliedResponse]] = ...) -> None: ...

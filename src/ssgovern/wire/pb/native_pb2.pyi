@@ -134,7 +134,7 @@ class ChallengeResponse(_message.Message):
     def __init__(self, nonce: _Optional[bytes] = ..., node_id: _Optional[int] = ...) -> None: ...
 
 class HelloResponse(_message.Message):
-    __slots__ = ("version", "cluster_id", "node_id", "node_name", "resumed", "session_ttl_ms", "heartbeat_interval_ms", "map_version", "principal", "wants_applied", "one_way_heartbeats", "client_address")
+    __slots__ = ("version", "cluster_id", "node_id", "node_name", "resumed", "session_ttl_ms", "heartbeat_interval_ms", "map_version", "principal", "wants_applied", "one_way_heartbeats", "client_address", "relays")
     VERSION_FIELD_NUMBER: _ClassVar[int]
     CLUSTER_ID_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
@@ -147,6 +147,7 @@ class HelloResponse(_message.Message):
     WANTS_APPLIED_FIELD_NUMBER: _ClassVar[int]
     ONE_WAY_HEARTBEATS_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    RELAYS_FIELD_NUMBER: _ClassVar[int]
     version: int
     cluster_id: bytes
     node_id: int
@@ -159,7 +160,8 @@ class HelloResponse(_message.Message):
     wants_applied: bool
     one_way_heartbeats: bool
     client_address: str
-    def __init__(self, version: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[int] = ..., node_name: _Optional[str] = ..., resumed: _Optional[bool] = ..., session_ttl_ms: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., map_version: _Optional[int] = ..., principal: _Optional[str] = ..., wants_applied: _Optional[bool] = ..., one_way_heartbeats: _Optional[bool] = ..., client_address: _Optional[str] = ...) -> None: ...
+    relays: bool
+    def __init__(self, version: _Optional[int] = ..., cluster_id: _Optional[bytes] = ..., node_id: _Optional[int] = ..., node_name: _Optional[str] = ..., resumed: _Optional[bool] = ..., session_ttl_ms: _Optional[int] = ..., heartbeat_interval_ms: _Optional[int] = ..., map_version: _Optional[int] = ..., principal: _Optional[str] = ..., wants_applied: _Optional[bool] = ..., one_way_heartbeats: _Optional[bool] = ..., client_address: _Optional[str] = ..., relays: _Optional[bool] = ...) -> None: ...
 
 class HeartbeatRequest(_message.Message):
     __slots__ = ("only_follows",)
@@ -491,18 +493,28 @@ class KnownService(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ...) -> None: ...
 
 class SubscribeRequest(_message.Message):
-    __slots__ = ("service", "pattern", "known", "shards", "features")
+    __slots__ = ("service", "pattern", "known", "shards", "features", "relay", "relay_for")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     PATTERN_FIELD_NUMBER: _ClassVar[int]
     KNOWN_FIELD_NUMBER: _ClassVar[int]
     SHARDS_FIELD_NUMBER: _ClassVar[int]
     FEATURES_FIELD_NUMBER: _ClassVar[int]
+    RELAY_FIELD_NUMBER: _ClassVar[int]
+    RELAY_FOR_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     pattern: Pattern
     known: _containers.RepeatedCompositeFieldContainer[KnownService]
     shards: bytes
     features: str
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., pattern: _Optional[_Union[Pattern, _Mapping]] = ..., known: _Optional[_Iterable[_Union[KnownService, _Mapping]]] = ..., shards: _Optional[bytes] = ..., features: _Optional[str] = ...) -> None: ...
+    relay: bool
+    relay_for: str
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., pattern: _Optional[_Union[Pattern, _Mapping]] = ..., known: _Optional[_Iterable[_Union[KnownService, _Mapping]]] = ..., shards: _Optional[bytes] = ..., features: _Optional[str] = ..., relay: _Optional[bool] = ..., relay_for: _Optional[str] = ...) -> None: ...
+
+class Interrupted(_message.Message):
+    __slots__ = ("subscription_ids",)
+    SUBSCRIPTION_IDS_FIELD_NUMBER: _ClassVar[int]
+    subscription_ids: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, subscription_ids: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class SubscribeResponse(_message.Message):
     __slots__ = ("subscription_id",)

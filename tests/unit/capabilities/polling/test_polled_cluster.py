@@ -252,3 +252,26 @@ def test_a_program_that_brings_an_older_state_gets_the_newer_one() -> None:
         await until(lambda: program.ids(service) and not program.items["a.txt"]["version"], 0.5)
 
     with_polled_cluster(body, 5)
+
+
+@pytest.mark.parametrize("after_s", [0.1, 3.0])
+@pytest.mark.parametrize("fault", ["paused", "cut off"])
+def test_a_drain_waits_for_the_programs_of_a_failed_node(fault: str, after_s: float) -> None:
+    """Regression: it ended when the node was fenced, while they still waited for their polls."""
+
+    async def body(cluster: PolledCluster) -> None:
+        service = next(not_held_by(cluster, 5))
+        await cluster.admin.register(service, host="h", port=1)
+        program = await Poller("web", 5, service).catch_up()
+        program.others = [1, 2]
+        cluster.start(program)
+        await asyncio.sleep(5 + after_s)
+        if fault == "paused":
+            cluster.world.processes["n5"].pause()
+        else:
+            cluster.world.network.partition(["n5"], ["n1", "n2", "n3", "n4"])
+        await asyncio.sleep(5.5)
+        assert (await cluster.admin.drain(service, "h:1", deregister=True, timeout=8)).complete
+        assert not program.ids(service)
+
+    with_polled_cluster(body, 5)

@@ -96,6 +96,7 @@ class NodeLink:
         "ready",
         "ready_s",
         "reason",
+        "relays",
         "tries",
         "unsure",
         "urgent",
@@ -128,6 +129,8 @@ class NodeLink:
         """
         self.follows = False
         """Whether the node pushes changes of the shard map."""
+        self.relays = False
+        """Whether the node has offered to be a home."""
         self.lost_s = -math.inf
         """When the last established connection was lost."""
         self.map_version = 0

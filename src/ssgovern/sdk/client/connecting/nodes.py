@@ -355,6 +355,8 @@ class Nodes:
         self._refusals.clear()
         self._foreign.clear()
         self.principal = hello.principal
+        link.relays = hello.relays
+        self.spread.on_hello(link.node_id, relays=hello.relays)
         ours = self.map.cluster_id
         if not hello.cluster_id:
             # The cluster is not founded yet, or the node has not learned its id.

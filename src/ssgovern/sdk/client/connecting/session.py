@@ -141,9 +141,19 @@ class ClientSession:
         """The instances that this session has registered."""
         return self._holdings.instances
 
-    def introduce(self, *, service: str = "", roles: str = "") -> None:
+    def introduce(self, *, service: ServiceKey | None = None, roles: str = "") -> None:
         """Send the nodes this program's service, or its part in enforcing rules."""
-        self._links.introduce(service, roles)
+        name, spread = "" if service is None else service.service, self._nodes.spread
+        if name and not self._holdings.shards():
+            spread.service = service
+        self._links.introduce(name, roles)
+
+    def passing_on(self, nodes: Collection[NodeId]) -> tuple[NodeId, list[NodeId]]:
+        """Return a node that passes waits on, and those of `nodes` that need it; or 0 and none."""
+        home, ready = self._nodes.home, [link.node_id for link in self._links.ready()]
+        if home is None or not (home.relays and self._nodes.spread.uses_home):
+            return NOBODY, []
+        return home.node_id, [node for node in nodes if node not in ready]
 
     # --- requests --------------------------------------------------------------------------
 

@@ -1,8 +1,12 @@
 """Chooses the nodes that this client reads from: few of them, and different ones for each client.
 
-Pure. Every live, in-sync copy of a shard can serve that shard, so finding few nodes that serve all
-needed shards is a set cover problem. It is solved greedily, starting with the primaries of the
-client's own instances, to which the client is connected anyway.
+Pure. A client follows services, items and rules at one node, its *home*, which relays the shards
+that it lacks (ADR 100). That is the primary of the client's own service, to which it is connected
+anyway. If that node fails or refuses, the client tries one other.
+
+A pattern over all shards, and a client without a home, need the holders. Every live, in-sync copy
+of a shard can serve that shard, so finding few nodes that serve all needed shards is a set cover
+problem. It is solved greedily, starting with the primaries of the client's own instances.
 
 On its own, that would make all clients with the same subscriptions choose the same nodes. So each
 client also gives the nodes a ranking of its own, by rendezvous hashing of session and node. A node
@@ -15,10 +19,12 @@ higher ranks, so the choice never oscillates.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+import math
+from collections.abc import Callable, Collection, Iterable, Iterator
 from hashlib import blake2b
+from itertools import islice
 
-from ssgovern.model import NodeId, ShardId
+from ssgovern.model import NodeId, ServiceKey, ShardId, shard_of
 from ssgovern.sdk.client.connecting.shard_map import NOBODY, ClientMap
 
 _RANK_WEIGHT = 2.0
@@ -26,12 +32,24 @@ _RANK_WEIGHT = 2.0
 
 A node scores 1 for each shard that it can serve, plus up to this much for its rank.
 """
+_HOMES_TRIED = 2
 
 
 class Spread:
     """The client's ranking of nodes, and the nodes that it currently avoids."""
 
-    __slots__ = ("_avoided", "_map", "_own_shards", "_ranks", "_session_id", "local")
+    __slots__ = (
+        "_avoided",
+        "_has_relays",
+        "_map",
+        "_own_shards",
+        "_ranks",
+        "_refusals",
+        "_session_id",
+        "local",
+        "service",
+        "uses_home",
+    )
 
     def __init__(
         self,
@@ -45,6 +63,14 @@ class Spread:
         """Returns the shards in which the client has instances."""
         self.local = NOBODY
         """The node in whose process this client runs. It is preferred as the primaries are."""
+        self.uses_home = True
+        """False for a node's own clients, on which the relay itself depends."""
+        self.service: ServiceKey | None = None
+        """The service that the program has named as its own, maybe before it registers."""
+        self._has_relays = False
+        """Whether any node has offered to be a home."""
+        self._refusals: dict[tuple[NodeId, ShardId | None], float] = {}
+        """Until when a node does not relay one shard, or any."""
         self._ranks: dict[NodeId, float] = {}
         self._avoided: dict[NodeId, tuple[float, float]] = {}
         """For each avoided node, two loop times: when to stop avoiding it, and when it failed."""
@@ -59,9 +85,10 @@ class Spread:
         return until_s > now_s
 
     def avoids_any(self, now_s: float) -> bool:
-        """Drop expired entries; return whether any node is still avoided."""
+        """Drop expired entries; return whether any node is still avoided, or refuses for a time."""
         self._avoided = {node: times for node, times in self._avoided.items() if times[0] > now_s}
-        return bool(self._avoided)
+        self._refusals = {what: end for what, end in self._refusals.items() if end > now_s}
+        return bool(self._avoided) or any(map(math.isfinite, self._refusals.values()))
 
     def is_good(self, shard: ShardId, node: NodeId, now_s: float) -> bool:
         """Return whether a node is a live, in-sync copy of the shard and is not avoided."""
@@ -71,6 +98,61 @@ class Spread:
         known = self._map.nodes.get(node)
         in_sync = not row.in_sync or node in row.in_sync
         return in_sync and known is not None and known.live and not self.avoids(node, now_s)
+
+    # --- the home --------------------------------------------------------------------------
+
+    def on_hello(self, node: NodeId, *, relays: bool) -> None:
+        """Note whether a node that has just been connected can be a home."""
+        self._has_relays |= relays
+        if not relays:
+            self._refusals[node, None] = math.inf
+        elif self._refusals.get((node, None)) == math.inf:
+            del self._refusals[node, None]
+
+    def on_refused(self, node: NodeId, shard: ShardId | None, until_s: float) -> None:
+        """Note that a node does not relay a shard for a while, or with None, any shard."""
+        self._refusals[node, shard] = max(until_s, self._refusals.get((node, shard), 0.0))
+
+    def home(self, now_s: float) -> NodeId:
+        """Return the node at which to follow single topics, or 0 if only their holders will do."""
+        if not (self.uses_home and self._has_relays):
+            return NOBODY
+        tried = islice(self._homes(now_s), _HOMES_TRIED)
+        return next((node for node in tried if not self._refuses(node, None, now_s)), NOBODY)
+
+    def _homes(self, now_s: float) -> Iterator[NodeId]:
+        """Yield the usable nodes, best first."""
+        own = self._own_primaries()
+        for nodes in (own, (each for each in self._map.nodes if each not in own)):
+            usable = (node for node in nodes if self.is_usable(node, now_s))
+            yield from sorted(usable, key=self._rank, reverse=True)
+
+    def is_usable(self, node: NodeId, now_s: float) -> bool:
+        """Return whether a node is live and is not avoided."""
+        return self._map.is_live(node) and not self.avoids(node, now_s)
+
+    def relays(self, home: NodeId, shard: ShardId, now_s: float) -> bool:
+        """Return whether the home lacks a shard, and can follow it at a holder."""
+        row = self._map.rows.get(shard)
+        if not home or row is None or home in row.holders or self._refuses(home, shard, now_s):
+            return False
+        return any(map(self._map.is_live, row.in_sync or row.holders))
+
+    def service_at(self, home: NodeId) -> str:
+        """Return the client's service if it has chosen its home for that, and else ""."""
+        service = self.service
+        return "" if service is None or home not in self._own_primaries() else str(service)
+
+    def _refuses(self, node: NodeId, shard: ShardId | None, now_s: float) -> bool:
+        return self._refusals.get((node, shard), 0.0) > now_s
+
+    def _own_primaries(self) -> dict[NodeId, None]:
+        primaries = self._primaries()
+        if primaries or self.service is None:
+            return primaries
+        row = self._map.rows.get(shard_of(*self.service))
+        # A node that has every shard relays nothing, so it could not refuse a crowd.
+        return {row.primary: None} if row and len(row.holders) < len(self._map.nodes) else {}
 
     # --- one shard -------------------------------------------------------------------------
 

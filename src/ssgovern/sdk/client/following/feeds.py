@@ -12,6 +12,7 @@ up.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from typing import NamedTuple, Protocol
 
 from ssgovern.errors import ErrorCode, Retry, SsGovernError
@@ -54,8 +55,14 @@ class FeedOwner(Protocol):
     def on_settled(self, feed: Feed) -> None:
         """Handle a feed whose lists are all up to date."""
 
-    def on_moved(self, feed: Feed) -> None:
-        """Handle a node's answer that it does not hold all of the feed's shards."""
+    def on_moved(self, feed: Feed, error: SsGovernError) -> None:
+        """Handle a node's answer that it does not hold all of the feed's shards, or relay them."""
+
+    def on_interrupted(self, feed: Feed) -> None:
+        """Handle a feed that has been stopped, because its node has lost the holders."""
+
+    def service_at(self, home: NodeId) -> str:
+        """Return the client's service if it has chosen its home for that, and else ""."""
 
     def on_refused(self, feed: Feed, error: SsGovernError) -> None:
         """Handle the permanent rejection of a feed."""
@@ -86,6 +93,8 @@ class Feeder:
         self._dirty: dict[Feed, None] = {}
         """Feeds that need a subscribe or unsubscribe request."""
         self._lagging: dict[Feed, None] = {}
+        self._interrupted: dict[int, None] = {}
+        """The ids of interrupted subscriptions, whose responses may still have to be handled."""
         self._wakeup = asyncio.Event()
         self.is_connected = False
         self.applied = Applied()
@@ -129,6 +138,21 @@ class Feeder:
         self._lagging[feed] = None
         self._wakeup.set()
 
+    def interrupt(self, subscription_ids: Iterable[int]) -> None:
+        """Subscribe again to relayed feeds whose changes the node no longer receives."""
+        self._interrupted.update(dict.fromkeys(subscription_ids))
+        self._wakeup.set()
+        for feed in self.feeds:
+            self._maybe_interrupt(feed)
+
+    def _maybe_interrupt(self, feed: Feed) -> bool:
+        if feed.subscription_id is None or feed.subscription_id not in self._interrupted:
+            return False
+        feed.stop()
+        self.ask(feed)
+        self._owner.on_interrupted(feed)
+        return True
+
     def _drop(self, feed: Feed) -> None:
         for kept in (self._feeds, self._dirty, self._lagging):
             kept.pop(feed, None)
@@ -146,6 +170,7 @@ class Feeder:
         self.is_connected = False
         self.applied.end()
         self._lagging.clear()
+        self._interrupted.clear()
         for feed in list(self._feeds):
             feed.subscription_id = None
             feed.stop()
@@ -180,6 +205,7 @@ class Feeder:
                 refused += [
                     each.feed for each in requested if not await self._on_answer(channel, each)
                 ]
+            self._interrupted.clear()
             if probe_at is not None and loop.time() >= probe_at:
                 probe_at = None
                 for feed in list(self._lagging):
@@ -228,6 +254,8 @@ class Feeder:
             request.features = target.features if isinstance(target, ShardPattern) else ""
         else:
             request.service.CopyFrom(key_to_wire(target))
+        if feed.is_relayed:
+            request.relay, request.relay_for = True, self._owner.service_at(self.node_id)
         loaded = dict.fromkeys(self._owner.loaded_of(feed))
         known, left_out = self._owner.known_of(feed)
         request.known.extend(known)
@@ -247,6 +275,8 @@ class Feeder:
                 # The feed was removed while the request was in flight: schedule its unsubscribe.
                 self.ask(feed)
                 return True
+            if self._maybe_interrupt(feed):
+                return True
             for key in requested.left_out:
                 await self._read(channel, key)
             if isinstance(feed.watch.target, Pattern):
@@ -257,7 +287,7 @@ class Feeder:
                 # The only node has just started and is not serving its shards yet.
                 return False
             if error.code in MOVED:
-                self._owner.on_moved(feed)
+                self._owner.on_moved(feed, error)
                 return not feed.wanted
             if error.retry is Retry.SAME_NODE:
                 return False
@@ -327,7 +357,7 @@ class Feeder:
                 await self._read(channel, key)
         except SsGovernError as error:
             if error.code in MOVED:
-                self._owner.on_moved(feed)
+                self._owner.on_moved(feed, error)
             elif error.retry is not Retry.SAME_NODE:
                 raise
         if not (feed.behind or feed.outdated):

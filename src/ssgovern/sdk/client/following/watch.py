@@ -100,6 +100,11 @@ class Watch(Generic[D]):
         return self.stale_since_ms is None
 
     @property
+    def is_relayable(self) -> bool:
+        """Whether a node that lacks the watch's shard can serve it."""
+        return isinstance(self.target, (ServiceKey, ShardPattern))
+
+    @property
     def is_fed(self) -> bool:
         """Whether each of the watch's shards has a feed that is delivering updates."""
         fed = dict.fromkeys(self.serving.values())
@@ -176,6 +181,7 @@ class Feed:
         "behind",
         "feeder",
         "is_current",
+        "is_relayed",
         "outdated",
         "received",
         "shards",
@@ -204,6 +210,8 @@ class Feed:
         self.outdated: dict[ServiceKey, None] = {}
         """Services for which the node's list lacks one of this client's acknowledged writes."""
         self.is_current = False
+        self.is_relayed = False
+        """Whether the node lacks the shard, and is asked to follow it at a holder."""
         self.wanted = True
 
     def __repr__(self) -> str:

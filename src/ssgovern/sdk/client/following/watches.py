@@ -7,8 +7,8 @@ caught up. Dialling and the session are handled elsewhere.
 Invariants:
 - A view outlives every connection and never goes back (`TopicView`).
 - A shard's feed is replaced only by a current one, so readers do not notice a move.
-- Feeds leave a node immediately if it is lost, drops the shard or falls out of sync; to save
-  connections or balance load they move only after a random delay.
+- Feeds leave a node immediately if it is lost, falls out of sync, or neither holds nor relays their
+  shard; to save connections or balance load they move only after a random delay.
 - A watch is current while each of its shards has a current feed.
 - A new reader never sees a list as current that lacks this client's acknowledged writes.
 """
@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 from collections.abc import Callable, Collection, Container, Iterable, Iterator, Mapping
 from typing import Any, Protocol
 
@@ -32,14 +33,21 @@ from ssgovern.model import (
     shard_of,
 )
 from ssgovern.runtime import Runtime
-from ssgovern.sdk.client.connecting.shard_map import ClientMap
+from ssgovern.sdk.client.connecting.shard_map import NOBODY, ClientMap
 from ssgovern.sdk.client.connecting.spread import Spread
 from ssgovern.sdk.client.following.acknowledged import Acknowledged
 from ssgovern.sdk.client.following.cache import Cache, CachedList
 from ssgovern.sdk.client.following.documents import ReceivedDocument
 from ssgovern.sdk.client.following.feeds import Feeder
 from ssgovern.sdk.client.following.view import GAP, Gap, TopicView, view_of
-from ssgovern.sdk.client.following.watch import Feed, Reader, ShardPattern, Target, Watch
+from ssgovern.sdk.client.following.watch import (
+    Feed,
+    FeedSource,
+    Reader,
+    ShardPattern,
+    Target,
+    Watch,
+)
 from ssgovern.sdk.client.values import Change, ConnectionState, D
 from ssgovern.wire.codec import decode, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
@@ -63,6 +71,10 @@ REBALANCE_LAST_S = 30.0
 
 The actual delay is random, so that clients do not all move at once.
 """
+FALL_BACK_S = 2.0
+"""The longest random delay before a client that has lists, but no home, dials their holders."""
+HOME_WATCHES_MAX = 2_000
+"""A client with more watches follows at the holders, because few others would share its topics."""
 
 
 class FeederHost(Protocol):
@@ -130,6 +142,7 @@ class Watches:
         """Empty services, with the time each became empty; oldest first."""
         self._acknowledged = Acknowledged()
         self._rebalancing: asyncio.TimerHandle | None = None
+        self._falling_back: asyncio.TimerHandle | None = None
         self._keeping_old: dict[ServiceKey, asyncio.TimerHandle] = {}
         """For each view that keeps instances from before a restore, the timer that drops them."""
         self._cluster_id = b""
@@ -256,10 +269,9 @@ class Watches:
     def close(self, error: SsGovernError) -> None:
         """End all watches. Their lists stay readable."""
         self._closed = error
-        if self._rebalancing is not None:
-            self._rebalancing.cancel()
-        for timer in self._keeping_old.values():
-            timer.cancel()
+        for timer in (self._rebalancing, self._falling_back, *self._keeping_old.values()):
+            if timer is not None:
+                timer.cancel()
         now_ms = self._runtime.wall_ms()
         for watch in self._watches.values():
             watch.became_stale(now_ms)
@@ -375,9 +387,11 @@ class Watches:
         if host is None or self._closed is not None:
             return
         now_s = asyncio.get_running_loop().time()
+        home = self._home(host.spread, now_s)
         watches = self._watches.values()
-        shards = {shard: None for watch in watches for shard in watch.shards}
-        feeds = (watch.latest_feed(shard) for watch in watches for shard in watch.shards)
+        direct = [each for each in watches if not _is_for_home(each, host.spread, home, now_s)]
+        shards = {shard: None for watch in direct for shard in watch.shards}
+        feeds = (watch.latest_feed(shard) for watch in direct for shard in watch.shards)
         in_use = {feed.feeder.node_id: None for feed in feeds if feed is not None}
         self._place(watches, host.spread.improve(shards, in_use, now_s))
         if host.spread.avoids_any(now_s):
@@ -392,33 +406,46 @@ class Watches:
             pause_s = self._runtime.rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
             self._rebalancing = asyncio.get_running_loop().call_later(pause_s, self.rebalance)
 
+    def _home(self, spread: Spread, now_s: float) -> NodeId:
+        return spread.home(now_s) if len(self._watches) <= HOME_WATCHES_MAX else NOBODY
+
     def _place(self, watches: Iterable[Watch[Any]], only: Collection[NodeId] | None = None) -> None:
         """Choose a node for each shard of these watches that has no usable feed. If `only` is
-        given, also move the shards that are fed by a node outside of it.
+        given, also move the feeds that belong at the home, and the others that are outside of it.
 
         Old feeds serve until the new ones are current.
         """
         host = self._host
-        if host is None or not host.map:
+        if host is None or not host.map or self._closed is not None:
             return
-        now_s = asyncio.get_running_loop().time()
+        spread, now_s = host.spread, asyncio.get_running_loop().time()
+        home = self._home(spread, now_s)
 
-        def may_stay(shard: ShardId, feed: Feed | None) -> bool:
+        def may_stay(watch: Watch[Any], shard: ShardId) -> bool:
+            feed = watch.latest_feed(shard)
             if feed is None or not feed.wanted:
                 return False
             node = feed.feeder.node_id
-            return (only is None or node in only) and host.spread.is_good(shard, node, now_s)
+            if spread.is_good(shard, node, now_s):
+                feed.is_relayed = False
+            elif not (feed.is_relayed and spread.is_usable(node, now_s)):
+                return False
+            if only is None:
+                return True
+            is_for_home = feed.is_relayed or _is_for_home(watch, spread, home, now_s)
+            return node == home if is_for_home else node in only
 
-        unplaced = [
-            (watch, shard)
-            for watch in watches
-            for shard in watch.shards
-            if watch.error is None and not may_stay(shard, watch.latest_feed(shard))
-        ]
+        unplaced: list[tuple[Watch[Any], ShardId]] = []
+        for watch in [each for each in watches if each.error is None]:
+            lacking = [shard for shard in watch.shards if not may_stay(watch, shard)]
+            if lacking and _is_for_home(watch, spread, home, now_s):
+                self._move_home(watch, host.feeder_of(home), spread.relays(home, lacking[0], now_s))
+            else:
+                unplaced += ((watch, shard) for shard in lacking)
         if not unplaced:
             return
         shards = {shard: None for _, shard in unplaced}
-        assigned = host.spread.assign(shards, host.feeding() if only is None else only, now_s)
+        assigned = spread.assign(shards, host.feeding() if only is None else only, now_s)
         moves: dict[tuple[Watch[Any], NodeId], list[ShardId]] = {}
         for watch, shard in unplaced:
             node, feed = assigned[shard], watch.latest_feed(shard)
@@ -426,6 +453,18 @@ class Watches:
                 moves.setdefault((watch, node), []).append(shard)
         for (watch, node), moved in moves.items():
             self._move(watch, host.feeder_of(node), moved)
+
+    def _move_home(self, watch: Watch[Any], feeder: Feeder, is_relayed: bool) -> None:
+        """Follow a watch at the home. Its feed may be there already, if the shard has left."""
+        [shard] = watch.shards
+        feed = watch.latest_feed(shard)
+        if feed is None or feed.feeder is not feeder:
+            self._move(watch, feeder, [shard])
+            feed = watch.latest_feed(shard)
+        assert feed is not None, "`_move` leaves a feed at that node"
+        if is_relayed and not feed.is_relayed:
+            feed.is_relayed = True
+            feeder.ask(feed)
 
     def _move(self, watch: Watch[Any], feeder: Feeder, shards: list[ShardId]) -> None:
         moved: list[ShardId] = []
@@ -484,13 +523,42 @@ class Watches:
             watch.refused_by.clear()
         self._refresh(watch, self._runtime.wall_ms())
 
-    def on_moved(self, feed: Feed) -> None:
+    def on_moved(self, feed: Feed, error: SsGovernError) -> None:
         """Request a new shard map, because a node has replied that it does not hold all the shards
-        of this feed.
+        of this feed. If it has refused to relay them, move the feed.
         """
         self._refresh(feed.watch, self._runtime.wall_ms())
-        if self._host is not None:
-            self._host.want_map()
+        if self._host is None:
+            return
+        self._host.want_map()
+        if feed.is_relayed and feed.wanted:
+            self._leave_home(self._host.spread, feed, error)
+
+    def _leave_home(self, spread: Spread, feed: Feed, error: SsGovernError) -> None:
+        loop, rng, watch = asyncio.get_running_loop(), self._runtime.rng, feed.watch
+        pause_s = rng.uniform(REBALANCE_FIRST_S, REBALANCE_LAST_S)
+        until_s = math.inf if "crowded" in error.fields else loop.time() + pause_s
+        shard = watch.shards[0] if error.code is ErrorCode.SHARD_UNAVAILABLE else None
+        spread.on_refused(feed.feeder.node_id, shard, until_s)
+        feed.is_relayed = False
+        self.rebalance_later()
+        if spread.home(loop.time()) or not watch.is_loaded:
+            self._place([watch])
+        elif self._falling_back is None:
+            # All clients lose their homes together if the cluster has no majority.
+            self._falling_back = loop.call_later(rng.uniform(0.0, FALL_BACK_S), self._fall_back)
+
+    def _fall_back(self) -> None:
+        self._falling_back = None
+        self._place(self._watches.values())
+
+    def on_interrupted(self, feed: Feed) -> None:
+        """Mark a watch as stale, because the node of its relayed feed has lost the holders."""
+        self._refresh(feed.watch, self._runtime.wall_ms())
+
+    def service_at(self, home: NodeId) -> str:
+        """Return the client's service if it has chosen its home for that, and else ""."""
+        return "" if self._host is None else self._host.spread.service_at(home)
 
     def on_refused(self, feed: Feed, error: SsGovernError) -> None:
         """Handle a rejected subscription by failing its watch.
@@ -556,10 +624,10 @@ class Watches:
             self._drop(watch)
             watch.fail(error)
 
-    def on_read(self, feeder: Feeder, key: ServiceKey, answer: raw_pb2.RawGetResponse) -> None:
+    def on_read(self, feeder: FeedSource, key: ServiceKey, answer: raw_pb2.RawGetResponse) -> None:
         """Apply a list that was fetched with a GET request."""
         position = LogPosition(answer.epoch, answer.revision)
-        entry = self._entries.get(key)
+        entry = self._wanted(key_to_wire(key))
         if entry is not None:
             instances = entry.view.read(answer.instances, answer.service_revision)
             outcome = entry.view.on_snapshot(position, instances)
@@ -610,6 +678,8 @@ class Watches:
             self._on_snapshot(feeder, decode(raw_pb2.RawSnapshot, body))
         elif type_ == MessageType.CURRENT:
             self._on_current(feeder, decode(native_pb2.Current, body))
+        elif type_ == MessageType.INTERRUPTED:
+            feeder.interrupt(decode(native_pb2.Interrupted, body).subscription_ids)
 
     def _on_snapshot(self, feeder: Feeder, push: raw_pb2.RawSnapshot) -> None:
         entry = self._wanted(push.service)
@@ -655,7 +725,7 @@ class Watches:
 
     def _after_update(
         self,
-        feeder: Feeder,
+        feeder: FeedSource,
         entry: _Entry,
         outcome: Change[Any] | Gap | None,
         position: LogPosition,
@@ -733,6 +803,13 @@ class Watches:
             watch.became_stale(now_ms)
 
 
+def _is_for_home(watch: Watch[Any], spread: Spread, home: NodeId, now_s: float) -> bool:
+    if not (home and watch.is_relayable):
+        return False
+    shard = watch.shards[0]
+    return spread.is_good(shard, home, now_s) or spread.relays(home, shard, now_s)
+
+
 def _only_shard(watch: Watch[Any]) -> ShardId | None:
     return watch.shards[0] if isinstance(watch.target, ShardPattern) else None
 
@@ -741,7 +818,7 @@ def _note_companions(view: TopicView[Any], at: LogPosition, sent: native_pb2.Com
     view.on_companions(at, ((each.name, each.revision) for each in sent.topics))
 
 
-def _waiting_for(feeder: Feeder, entry: _Entry) -> list[Feed]:
+def _waiting_for(feeder: FeedSource, entry: _Entry) -> list[Feed]:
     """Return the service's feeds on this node that are not current yet."""
     shard = entry.shard
     return [

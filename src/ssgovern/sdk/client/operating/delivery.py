@@ -1,15 +1,17 @@
 """Lists the subscribers of a topic, and waits until all of them have applied a change.
 
-Each node reports only on its own subscribers, so all live nodes are queried. Invariants: no call
-outlives its deadline. A delivery is complete only if all live nodes confirmed it within the same
-`CONFIRM_S` seconds. Otherwise a subscriber could be missed by moving from one node to another
-between their answers.
+Each node reports only on its own subscribers, so all live nodes are queried. A wait reaches the
+nodes to which the client has no connection through its home.
+
+Invariants: no call outlives its deadline. A delivery is complete only if all live nodes confirmed
+it within the same `CONFIRM_S` seconds. Otherwise a subscriber could be missed by moving from one
+node to another between their answers.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Container
 from dataclasses import dataclass, field
 
 from ssgovern import limits
@@ -55,6 +57,8 @@ ANSWER_S = 2.0
 MARGIN_S = 0.3
 """Nodes are asked to respond this long before the caller's deadline."""
 PAUSE_S = 0.1
+_ALL_BEHIND = NodeId(-1)
+"""Stands for all nodes that are asked through the home."""
 REJECTED_S = 1.5
 """The minimum time to wait before reporting that a subscriber rejected a version.
 
@@ -128,15 +132,18 @@ async def wait_for_delivery(
     """Wait until every live subscriber has applied or rejected a position, or the deadline."""
     loop = asyncio.get_running_loop()
     final_s = loop.time() + REJECTED_S
+    direct: dict[NodeId, None] = {}
     while True:
         began_s = loop.time()
         wait_s = min(ROUND_S, deadline - began_s - MARGIN_S)
         try:
-            answers, nodes = await _poll(session, key, position, max(0.0, wait_s), deadline)
+            request = _request(key, position, max(0.0, wait_s))
+            answers, nodes = await _poll(session, request, direct, deadline)
         except SsGovernError as error:
             # The change is already committed: report an incomplete delivery instead of failing.
             _raise_if_refused(error)
             answers, nodes = _Answers(), []
+        direct.update(dict.fromkeys(answers.failed))
         ended_s = loop.time()
         delivery = _delivery(key, position, answers, nodes != queried_nodes(session))
         if delivery.complete and ended_s - began_s <= CONFIRM_S:
@@ -153,25 +160,49 @@ async def wait_for_delivery(
             await asyncio.sleep(PAUSE_S)
 
 
-async def _poll(
-    session: ClientSession, key: ServiceKey, position: LogPosition, wait_s: float, deadline: float
-) -> tuple[_Answers, list[NodeId]]:
-    """Ask the nodes once how far their subscribers are; return the answers and who was asked."""
-    request = applied_pb2.AwaitAppliedRequest(
+def _request(
+    key: ServiceKey, position: LogPosition, wait_s: float
+) -> applied_pb2.AwaitAppliedRequest:
+    return applied_pb2.AwaitAppliedRequest(
         service=key_to_wire(key),
         epoch=position.epoch,
         revision=position.revision,
         timeout_ms=min(int(wait_s * 1000.0), limits.AWAIT_APPLIED_MS_MAX),
     )
+
+
+async def _poll(
+    session: ClientSession,
+    request: applied_pb2.AwaitAppliedRequest,
+    direct: Container[NodeId],
+    deadline: float,
+) -> tuple[_Answers, list[NodeId]]:
+    """Ask the nodes once how far their subscribers are; return the answers and who was asked.
+
+    The nodes in `direct` have failed before, so the client tries its own path to them.
+    """
+    wait_s = request.timeout_ms / 1000.0
     until = min(deadline, asyncio.get_running_loop().time() + wait_s + ANSWER_S)
     await session.connected(deadline)
     nodes = queried_nodes(session)
+    home, behind = session.passing_on([node for node in nodes if node not in direct])
     kind, answer = MessageType.AWAIT_APPLIED, applied_pb2.AwaitAppliedResponse
-    outcomes = await ask_nodes(nodes, lambda node: session.ask(node, kind, request, answer, until))
-    responses, failed = split_errors(outcomes)
+
+    async def ask(node: NodeId) -> applied_pb2.AwaitAppliedResponse:
+        if node != _ALL_BEHIND:
+            return await session.ask(node, kind, request, answer, until)
+        passed_on = applied_pb2.AwaitAppliedRequest(nodes=behind)
+        passed_on.MergeFrom(request)
+        return await session.ask(home, kind, passed_on, answer, until)
+
+    asked = [node for node in nodes if node not in behind] + ([_ALL_BEHIND] if behind else [])
+    responses, failed = split_errors(await ask_nodes(asked, ask))
     for error in failed.values():
         _raise_if_refused(error)
-    return _Answers(responses, failed), nodes
+    passed = responses.pop(_ALL_BEHIND, answer()).nodes
+    error = failed.pop(_ALL_BEHIND, UnavailableError(f"node {home} has had no answer from it"))
+    responses |= {node: passed[node] for node in behind if node in passed}
+    return _Answers(responses, failed | {e: error for e in behind if e not in passed}), nodes
 
 
 def _delivery(

@@ -1,7 +1,8 @@
 """What nodes tell each other about the load on their ports (ADR 79).
 
 An overloaded node sends its state to all nodes every second, because any of them may be the primary
-of its clients' leases. Otherwise a node asks the others only when it needs their state for a
+of its clients' leases. A node with polling programs does so every ten seconds, because waits must
+allow for them if it fails. Otherwise a node asks the others only when it needs their state for a
 decision. None of this is stored. An older node rejects the request, and counts as absent.
 """
 
@@ -26,7 +27,10 @@ log = logging.getLogger("ssgovern.node")
 
 _TICK_S = 0.25
 _ANNOUNCE_EVERY_S = 1.0
+_POLLED_EVERY_S, _POLLED_KEPT_S = 10.0, 60.0
 _ANSWER_S = 1.0
+POLLING = "polling"
+"""The key of the number of polling programs in `PortLoads.connections`."""
 SETTLED_S = 45.0
 """A client is moved for balance only after this time at a node, so that it is not passed around."""
 TOLERATED_CLIENTS = 20
@@ -72,6 +76,12 @@ class PortLoads:
         self._loop = asyncio.get_running_loop()
         self._overloaded_s = -math.inf
         self._unready_s = self._loop.time()
+        self._polled_s = -math.inf
+
+    @property
+    def is_another_polled(self) -> bool:
+        """Whether another node has lately had polling programs."""
+        return self._loop.time() - self._polled_s < _POLLED_KEPT_S
 
     def on_overload(self) -> None:
         """Record that clients may be waiting for this node."""
@@ -89,8 +99,11 @@ class PortLoads:
 
     def answer(self, body: bytes) -> bytes:
         """Receive another node's state, and return this node's."""
-        if decode(PortLoad, body).is_overloaded:
-            self.hold.on_overload(self._loop.time() * 1000.0)
+        other, now_s = decode(PortLoad, body), self._loop.time()
+        if other.is_overloaded:
+            self.hold.on_overload(now_s * 1000.0)
+        if other.connections.get(POLLING):
+            self._polled_s = now_s
         return encode(self.own())
 
     def peers(self, *, same_machine: bool | None = None) -> list[NodeId]:
@@ -109,15 +122,17 @@ class PortLoads:
         return [each for each in loads if each.ready_ms and protocol in each.connections]
 
     async def run(self) -> None:
-        """Announce overload and track this node's readiness, until cancelled."""
-        announce_at_s = 0.0
+        """Announce this node's load and track its readiness, until cancelled."""
+        announced_s = -math.inf
         while True:
             await asyncio.sleep(_TICK_S)
             own, now_s = self.own(), self._loop.time()
             if not own.ready_ms:
                 self._unready_s = now_s
-            if own.is_overloaded and now_s >= announce_at_s:
-                announce_at_s = now_s + _ANNOUNCE_EVERY_S
+            every_s = _ANNOUNCE_EVERY_S if own.is_overloaded else _POLLED_EVERY_S
+            is_news = own.is_overloaded or own.connections.get(POLLING)
+            if is_news and now_s >= announced_s + every_s:
+                announced_s = now_s
                 await self._exchange(self.peers())
 
     async def _exchange(self, nodes: Iterable[NodeId]) -> list[PortLoad]:

@@ -1,7 +1,7 @@
 """Handlers that list subscribers and wait for them to apply a position.
 
 The logic is in `service.applied`. A node answers only for the subscribers connected to it, so a
-client must query every node for a complete result.
+client must query every node for a complete result. Its home can pass a wait on to the others.
 """
 
 from __future__ import annotations
@@ -48,13 +48,22 @@ def _await_applied(
         raise InvalidArgumentError("the position's epoch must not be 0", field="epoch")
     host = connection.host
     is_hidden = is_service(key.group) and not host.access.allows(connection.principal, "read", key)
+
+    def redact(response: applied_pb2.AwaitAppliedResponse) -> None:
+        if is_hidden:
+            del response.lacking[:], response.silent[:], response.rejected[:]
+
+    if request.nodes:
+        if host.home is None:
+            raise InvalidArgumentError("this node has no peers to ask", field="nodes")
+        host.home.forward_wait(connection, request_id, request, redact)
+        return
     connection.take_slot()
     timeout_ms = min(request.timeout_ms, limits.AWAIT_APPLIED_MS_MAX)
 
     def answer(response: applied_pb2.AwaitAppliedResponse) -> None:
         connection.in_flight -= 1
-        if is_hidden:
-            del response.lacking[:], response.silent[:], response.rejected[:]
+        redact(response)
         connection.reply(MessageType.AWAIT_APPLIED, request_id, response.SerializeToString())
         connection.flush()
 

@@ -94,11 +94,44 @@ class HealthAnswers(Protocol):
         """Check the facts of all nodes."""
 
 
+class ClientHome(Protocol):
+    """The part of a node that serves clients the topics and waits of other nodes."""
+
+    def admit(
+        self, connection: NativeConnection, request_id: int, request: native_pb2.SubscribeRequest
+    ) -> list[ServiceKey] | None:
+        """Return the topics of a relayed subscription, or None if it is handled again later."""
+
+    def try_get(
+        self, connection: NativeConnection, request_id: int, request: native_pb2.GetRequest
+    ) -> bool:
+        """Answer a subscriber's read of a relayed topic. Return False if it is no such read."""
+
+    def maybe_list(
+        self, request: native_pb2.ListServicesRequest, reach: Reach | None
+    ) -> native_pb2.ListServicesResponse | None:
+        """List the topics of a relayed pattern for its subscriber; None for other listings."""
+
+    def forward_wait(
+        self,
+        connection: NativeConnection,
+        request_id: int,
+        request: applied_pb2.AwaitAppliedRequest,
+        redact: Callable[[applied_pb2.AwaitAppliedResponse], None],
+    ) -> None:
+        """Ask other nodes one round of a client's wait, and respond later."""
+
+    def forget(self, connection: NativeConnection) -> None:
+        """Handle a closed connection."""
+
+
 class ConnectionHost(Protocol):
     """The server, as its connections see it."""
 
     registry: RegistryService
     push: PushService
+    home: ClientHome | None
+    """None on a node without peers."""
     services: dict[str, Any]
     """Each capability's service object, by capability name."""
     long_readers: dict[NativeConnection, None]
@@ -756,25 +789,31 @@ class NativeConnection(FrameConnection):
 
     def _on_get(self, session: ServerSession, request_id: int, body: bytes) -> None:
         request = decode(native_pb2.GetRequest, body)
-        self.reply(MessageType.GET, request_id, self.host.registry.get(request))
+        home = self.host.home
+        if not (request.replica_too and home and home.try_get(self, request_id, request)):
+            self.reply(MessageType.GET, request_id, self.host.registry.get(request))
 
     def _on_subscribe(self, session: ServerSession, request_id: int, body: bytes) -> None:
         request = decode(native_pb2.SubscribeRequest, body)
         if features := request.features:
             self.features = _shared_features(features[: limits.RULE_FEATURES_CHARS_MAX])
+        relayed, home = None, self.host.home
+        if request.relay and home and (relayed := home.admit(self, request_id, request)) is None:
+            return
         # A subscription to a pattern counts as expensive, because it may scan every service even if
         # the pattern matches none of them.
         if request.HasField("pattern") and not self.try_admit(
             MessageType.SUBSCRIBE, request_id, body
         ):
             return
-        validation.subscriptions(len(self.subscriptions))
+        if self.roles != RELAY_ROLE:
+            validation.subscriptions(len(self.subscriptions))
         reach = None
         if request.HasField("pattern"):
             pattern = request.pattern
             reach = self.reach(like=pattern.group, under=(pattern.namespace, pattern.prefix))
         target, known = validation.subscription(request, reach)
-        self.host.push.subscribe(self, target, known)
+        self.host.push.subscribe(self, target, known, relayed)
         subscription_id = next(self._subscription_ids)
         self.subscriptions[subscription_id] = target
         response = native_pb2.SubscribeResponse(subscription_id=subscription_id)

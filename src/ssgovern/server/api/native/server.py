@@ -32,7 +32,13 @@ from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.native import access as rights
 from ssgovern.server.api.native import activity, applied, capabilities, cluster, health
 from ssgovern.server.api.native import audit as auditing
-from ssgovern.server.api.native.connection import HANDLERS, Handler, HealthAnswers, NativeConnection
+from ssgovern.server.api.native.connection import (
+    HANDLERS,
+    ClientHome,
+    Handler,
+    HealthAnswers,
+    NativeConnection,
+)
 from ssgovern.server.api.native.connection_limits import ConnectionLimits
 from ssgovern.server.api.native.map_followers import MapFollowers
 from ssgovern.server.api.native.offloader import Offloader
@@ -114,6 +120,7 @@ class NativeServer:
     ) -> None:
         self.registry = registry
         self.push = push
+        self.home: ClientHome | None = None
         self.services = capabilities.services(registry)
         self.stopping = False
         self.health: HealthAnswers
@@ -363,6 +370,8 @@ class NativeServer:
         self.parking.unpark(connection)
         self._map_followers.remove(connection)
         self._shard_reads.forget(connection)
+        if self.home is not None:
+            self.home.forget(connection)
         if connection not in self._connections:
             return
         del self._connections[connection]

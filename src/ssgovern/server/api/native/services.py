@@ -40,7 +40,10 @@ def _list_services(
     request = decode(native_pb2.ListServicesRequest, body)
     under = request.namespace, request.prefix
     reach = connection.reach(request.reach, like=request.group, under=under)
-    response = connection.host.registry.list_services(request, reach)
+    home = connection.host.home if connection.subscriptions else None
+    response = None if home is None else home.maybe_list(request, reach)
+    if response is None:
+        response = connection.host.registry.list_services(request, reach)
     connection.reply(MessageType.LIST_SERVICES, request_id, response.SerializeToString())
 
 

@@ -147,6 +147,8 @@ class NodeMetrics:
         yield gauge("connections", "Native connections", len(node.server))
         yield counter("heartbeats", "Heartbeats received from clients", node.server.heartbeats)
         yield gauge("subscriptions", "Subscriptions", node.push.subscriptions.count)
+        relayed = 0 if node.home is None else len(node.home.copies)
+        yield gauge("relayed_topics", "Topics of other nodes that it serves to clients", relayed)
         yield counter("pushes", "Snapshots and deltas sent to subscribers", node.push.pushes)
         yield histogram(
             "push_delay_seconds",

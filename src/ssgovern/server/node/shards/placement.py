@@ -79,6 +79,10 @@ class ShardPlacement:
         # now. Any other copy may be arbitrarily old.
         return self._shards.hosted[shard].settled
 
+    def keeps(self, shard: ShardId) -> bool:
+        """Whether this node holds a shard, and is not about to drop it."""
+        return self.holds(shard) and self._node in self._shards.row(shard).holders
+
     def _not_here(self, shard: ShardId) -> SsGovernError:
         primary = self._shards.row(shard).primary
         if primary in (NOBODY, self._node):

@@ -1,0 +1,1 @@
+"""A node as the home of native clients: it relays their subscriptions and waits (ADR 100)."""
