@@ -10,6 +10,7 @@ and from those of a change also the cost of the idle clients.
 
 import argparse
 import asyncio
+import gc
 import logging
 import os
 import resource
@@ -17,7 +18,9 @@ import tempfile
 import time
 from collections.abc import Awaitable
 from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
+from statistics import median
 
 import uvloop
 
@@ -27,6 +30,7 @@ from benchmarks.company.grpc_clients import nacos_grpc, publish
 from benchmarks.company.native_clients import native
 from benchmarks.company.plan import COMMON_ITEM, Company
 from benchmarks.company.servers import BUILT, RELEASES, our_nodes
+from benchmarks.company.starter_clients import starter
 from benchmarks.harness.bench import OURS
 from benchmarks.harness.contender import HOST, Place, on_cores
 from benchmarks.harness.cpu import exact_cpu_s, no_full_collections
@@ -35,7 +39,7 @@ from benchmarks.harness.quota import cpu_quota
 from benchmarks.harness.report import Figure, Result, Unit, humane, write_json
 from benchmarks.loads.idlers import fetch_map
 
-_CLIENTS: dict[str, ModelledClient] = {"native": native, "nacos": nacos_grpc}
+_CLIENTS: dict[str, ModelledClient] = {"native": native, "starter": starter, "nacos": nacos_grpc}
 _WINDOW_S = 20.0
 """Every connection sends at least one heartbeat in this time."""
 _CHANGES, _LOGINS_AT_ONCE = 5, 2
@@ -122,6 +126,8 @@ async def _measure(
         fleet = Fleet(installation)
         run = CompanyRun(company, fleet, place, lambda it: started.append(tasks.create_task(it)), 0)
         await run.set_up(with_rules=False)
+        if kind == "starter":
+            await run.get_credentials(kind)
         seed = HOST, fleet.port("listen", 0)
         fleet.shard_map = await fetch_map(seed, installation.admin_token)
         await asyncio.sleep(_SETTLING_S)
@@ -139,6 +145,11 @@ async def _measure(
     return growth.figures
 
 
+def _median(runs: list[Figure]) -> Figure:
+    values = [each.value for each in runs]
+    return Figure(median(values), runs[0].unit, min(values), max(values))
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(
         prog="python -m benchmarks.company.growth",
@@ -146,12 +157,13 @@ def main() -> None:
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add = parser.add_argument
-    add("--nodes", type=int, nargs="+", default=[3, 6, 12], help="the sizes of the clusters")
+    add("--nodes", type=int, nargs="+", default=[3, 12], help="the sizes of the clusters")
     add("--clients", nargs="+", choices=_CLIENTS, default=[*_CLIENTS], help="their protocol")
     add("--size", type=float, default=0.4, help="1 is 1,000 services and 5,000 clients")
     add("--arrivals", type=float, default=20.0, help="clients that start in a second")
     add("--quota", type=float, help="give each node this share of a core, and count arrivals")
     add("--release", choices=RELEASES, default="", help="measure this release of ours instead")
+    add("--runs", type=int, default=1, help="measure so many times, and report each median")
     add("--json", type=Path, metavar="FILE", help="also write the figures here")
     asked, cores = parser.parse_args(), sorted(os.sched_getaffinity(0))
     if min(asked.nodes) < 3:
@@ -160,14 +172,18 @@ def main() -> None:
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     logging.getLogger("ssgovern.client").setLevel(logging.ERROR)
     BUILT.mkdir(exist_ok=True)
-    figures: dict[str, Figure] = {}
-    for kind in asked.clients:
-        for nodes in asked.nodes:
-            directory = Path(tempfile.mkdtemp(prefix="growth-", dir=BUILT))
-            print(f"starting {nodes} nodes; data and logs are in {directory}", flush=True)
-            with on_cores(cores[-1:]), no_full_collections():
-                place = Place(directory, cores[:1], cores[-1:])
-                figures |= uvloop.run(_measure(asked, place, nodes, kind))
+    runs: dict[str, list[Figure]] = {}
+    for _, kind, nodes in product(range(asked.runs), asked.clients, asked.nodes):
+        directory = Path(tempfile.mkdtemp(prefix="growth-", dir=BUILT))
+        print(f"starting {nodes} nodes; data and logs are in {directory}", flush=True)
+        with on_cores(cores[-1:]), no_full_collections():
+            place = Place(directory, cores[:1], cores[-1:])
+            for what, figure in uvloop.run(_measure(asked, place, nodes, kind)).items():
+                runs.setdefault(what, []).append(figure)
+        gc.collect()
+    figures = {what: _median(each) for what, each in runs.items()}
+    for what, figure in figures.items() if asked.runs > 1 else ():
+        print(f"median of {what}: {figure} ({figure.spread})")
     if asked.json is not None:
         rows = [Result(what, {asked.release or OURS: it}) for what, it in figures.items()]
         write_json(rows, [], asked.json)

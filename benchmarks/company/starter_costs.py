@@ -42,7 +42,7 @@ _EMPTY_S, _SETTLING_S = 10.0, 5.0
 _CONFIRMING_S = 1.0
 """The last programs confirm their lists after they are served, which belongs to their start."""
 _REST_S = 30.0
-"""A starter asks for the collectors once in this time."""
+"""A starter of 0.8.0 asks for the collectors once in this time."""
 _COSTS = ("CPU time at the start", "CPU time a second at rest", "memory")
 
 

@@ -72,6 +72,7 @@ class IdleLink(asyncio.Protocol):
         self._sent_s = 0.0
         self.transport: asyncio.Transport
         self.error = ""
+        self.relays = False
         self.on_push: Callable[[raw_pb2.RawSnapshot | raw_pb2.RawDelta], None] = lambda _: None
         self._applied: dict[str, raw_pb2.RawSnapshot | raw_pb2.RawDelta] = {}
 
@@ -95,7 +96,8 @@ class IdleLink(asyncio.Protocol):
         # measured time. To get the same mix, a fifth of the connections act as if behind a proxy.
         is_direct = random.random() >= 1 / QUIET_BEATS_PER_REQUEST
         local_address = instance_id(*self.transport.get_extra_info("sockname")) if is_direct else ""
-        self._beats = HeartbeatSchedule(native_pb2.HelloResponse.FromString(answer), local_address)
+        welcome = native_pb2.HelloResponse.FromString(answer)
+        self._beats, self.relays = HeartbeatSchedule(welcome, local_address), welcome.relays
         start_keepalive(self.transport, self._beats.keepalive_s)
 
     async def request(self, type_: int, body: bytes) -> bytes:
@@ -175,10 +177,15 @@ class Idler:
     async def subscribe(self) -> None:
         """Subscribe on the nodes at which an SDK client ends up."""
         spread = Spread(session_id_of(self._secret), self._map, lambda: [shard_of(*self._own)])
-        nodes = spread.assign([shard_of(*key) for key in self._followed], (), 0.0)
-        for key in self._followed:
-            link = await self._link(nodes[shard_of(*key)])
+        for node, link in self.links.items():
+            spread.on_hello(node, relays=link.relays)
+        home, shards = spread.home(0.0), [shard_of(*key) for key in self._followed]
+        nodes = dict.fromkeys(shards, home) if home else spread.assign(shards, (), 0.0)
+        for key, shard in zip(self._followed, shards, strict=True):
+            link = await self._link(nodes[shard])
             request = native_pb2.SubscribeRequest(service=key_to_wire(key))
+            if spread.relays(home, shard, 0.0):
+                request.relay, request.relay_for = True, str(self._own)
             await link.request(MessageType.SUBSCRIBE, request.SerializeToString())
 
     async def _link(self, node: NodeId) -> IdleLink:
