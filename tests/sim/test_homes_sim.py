@@ -14,6 +14,7 @@ from support.homes import Callee, Program, holders_of, key_of, names_in
 from support.pollers import PolledCluster, Poller, until, with_polled_cluster
 
 from ssgovern import limits
+from ssgovern.errors import LimitExceededError
 from ssgovern.model import LogPosition, shard_of
 from ssgovern.model.topics import topic_of
 from ssgovern.sdk.client.connecting.links import IDLE_CLOSE_S
@@ -120,7 +121,7 @@ async def an_unused_copy_ends(cluster: PolledCluster) -> None:
     program, home = await at_home(cluster, await far_service(cluster)), cluster.nodes[HOME].home
     assert home is not None
     await asyncio.sleep(60)
-    assert len(home.copies) >= 2
+    assert (len(home.copies) >= 2, program.is_current) == (True, True)
     await program.registry.close()
     await asyncio.sleep(60)
     assert not len(home.copies)
@@ -274,6 +275,24 @@ async def a_list_is_stale_once_the_home_has_lost_its_holders(cluster: PolledClus
     await until(lambda: program.callees[service].ids == ["h:1", "h:2"], 4)
     cluster.world.network.heal()
     await until(lambda: program.is_current and len(program.feeding) == 1, 120)
+
+
+@scenario()
+async def nobody_stays_on_a_subscription_that_the_holder_has_ended(cluster: PolledCluster) -> None:
+    service, home = await far_service(cluster), cluster.nodes[HOME].home
+    assert home is not None
+    fleet = [await at_home(cluster, service)]
+
+    async def end() -> None:
+        watches = (await home.copies.relay()).watches
+        [feed] = watches._watches[key_of(service)].feeds()
+        watches.on_refused(feed, LimitExceededError("too many subscriptions"))
+
+    await cluster.in_node(HOME, end())
+    fleet.append(await at_home(cluster, service, port=2))
+    await add_instance(cluster, service, 2)
+    await until(lambda: all(len(each.callees[service].ids) == 2 for each in fleet), 1.5)
+    await until(lambda: all(each.feeding == [HOME] for each in fleet), 120)
 
 
 @scenario()
