@@ -1,6 +1,7 @@
 """The documented times of detection and failover, for clients with one-way and slow heartbeats.
 
-Each caller has an instance on one node, and follows a service on another over a quiet connection.
+Each caller has an instance on one node, and follows a service on another over a quiet connection,
+as a node's relay and a client without a home node do. test_homes_sim.py has the relayed times.
 The callers start at different times, so that a fault hits every phase of their heartbeats.
 """
 
@@ -99,6 +100,7 @@ class Rig:
         self.callers: list[Client] = []
         for number in range(CALLERS):
             caller = Client(world, f"caller-{number}", address)
+            caller.registry._session._nodes.spread.uses_home = False
             caller.run(caller.registry.register(own, port=80))
             caller.run(caller.follow(self.service))
             self.callers.append(caller)

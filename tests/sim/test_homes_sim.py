@@ -270,7 +270,7 @@ async def a_list_is_stale_once_the_home_has_lost_its_holders(cluster: PolledClus
     program = await at_home(cluster, service)
     await asyncio.sleep(10)
     cluster.world.network.partition([f"n{HOME}"], holders_of(cluster, service))
-    await until(lambda: not program.callees[service].subscription.is_current, 5.5)
+    await until(lambda: not program.callees[service].subscription.is_current, 5)
     await add_instance(cluster, service, 2)
     await until(lambda: program.callees[service].ids == ["h:1", "h:2"], 4)
     cluster.world.network.heal()
