@@ -296,6 +296,15 @@ async def nobody_stays_on_a_subscription_that_the_holder_has_ended(cluster: Poll
 
 
 @scenario()
+async def a_client_goes_elsewhere_if_its_homes_relay_is_closed(cluster: PolledCluster) -> None:
+    service, home = await far_service(cluster), cluster.nodes[HOME].home
+    assert home is not None
+    relay = await cluster.in_node(HOME, home.copies.relay())
+    await cluster.in_node(HOME, relay.registry.close())
+    assert (await at_home(cluster, service)).callees[service].ids == ["h:1"]
+
+
+@scenario()
 async def a_holders_death_interrupts_nobody(cluster: PolledCluster) -> None:
     service = await far_service(cluster)
     callee = (await at_home(cluster, service)).callees[service]

@@ -16,7 +16,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from ssgovern.core.registry.topics import TopicChange
-from ssgovern.errors import ShardUnavailableError, SsGovernError
+from ssgovern.errors import ShardMovedError, ShardUnavailableError, SsGovernError
 from ssgovern.model import ORIGIN, LogPosition, NodeId, ServiceKey, ShardId, shard_of
 from ssgovern.model.topics import is_service
 from ssgovern.sdk.client.following.watch import ShardPattern, Watch
@@ -143,7 +143,11 @@ class HomeCopies:
 
     async def until_ready(self, target: RelayTarget, known: Mapping[ServiceKey, Floor]) -> Followed:
         """Follow a target, and return it once `ready` would. Raises SsGovernError."""
-        followed = self._follow(target, self._relay or await self.relay())
+        try:
+            followed = self._follow(target, self._relay or await self.relay())
+        except SsGovernError as error:
+            # The client would take the relay's own error for the end of its subscription.
+            raise ShardMovedError(f"this node cannot relay: {error.message}") from error
         followed.awaited += 1
         try:
             async with asyncio.timeout(READY_S):
