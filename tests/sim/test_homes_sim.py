@@ -446,7 +446,17 @@ def _play(body: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
     with_polled_cluster(guarded, NODES, settings, token=ADMIN.text, shards=16)
 
 
-@pytest.mark.parametrize("body", _SCENARIOS, ids=lambda each: each.__name__)
+_FAST = (
+    starters_and_sdk_clients_share_one_subscription,
+    a_revoked_right_ends_a_relayed_subscription,
+)
+
+
+@pytest.mark.parametrize(
+    "body",
+    [pytest.param(each, marks=() if each in _FAST else pytest.mark.slow) for each in _SCENARIOS],
+    ids=lambda each: each.__name__,
+)
 def test_a_scenario_ends_well(body: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
     """Each scenario's name is its property."""
     _play(body, monkeypatch)
