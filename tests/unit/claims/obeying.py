@@ -444,13 +444,15 @@ class NacosListener(Program):
     async def start(self) -> None:
         client = connected(self.site.ports["nacos"], token=self.token)
         self._client = await self.stack.enter_async_context(client)
+        self._reading = asyncio.Lock()
         await self._read()
         self.keep(self._follow())
 
     async def _read(self) -> None:
         named = {"dataId": self.item, "group": "DEFAULT_GROUP"}
-        read = await self._client.ok("ConfigQueryRequest", **named)
-        self._value = _number(read["content"])
+        async with self._reading:
+            read = await self._client.ok("ConfigQueryRequest", **named)
+            self._value = _number(read["content"])
         known = [named | {"md5": read["md5"]}]
         await self._client.ok("ConfigBatchListenRequest", configListenContexts=known)
 
@@ -460,7 +462,10 @@ class NacosListener(Program):
             await self._read()
 
     async def value(self) -> object:
-        return self._value
+        # The node counts a read when it answers, and a command's answer can overtake that one.
+        # The pause before a read is not awaited, so a claim that comes too early still shows.
+        async with self._reading:
+            return self._value
 
 
 class Eureka(Program):
