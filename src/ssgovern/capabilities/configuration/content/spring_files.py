@@ -56,8 +56,12 @@ class SpringDocument(NamedTuple):
     @property
     def scope(self) -> str:
         """All that limits where the document applies, its cloud platform too; else empty."""
-        platforms = self.settings.get("spring.config.activate.oncloudplatform", [])
-        return ",".join([*self.condition, *(f"cloud:{each.lower()}" for each in platforms)])
+        return ",".join([*self.condition, *(f"cloud:{each}" for each in self.platforms)])
+
+    @property
+    def platforms(self) -> list[str]:
+        """The cloud platforms to which the document is limited; empty if it is not."""
+        return [e.lower() for e in self.settings.get("spring.config.activate.oncloudplatform", [])]
 
     @property
     def included(self) -> list[str]:

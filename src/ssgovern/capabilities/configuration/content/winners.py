@@ -58,20 +58,23 @@ def _changes(files: Mapping[str, RankedFile], application: str, profile: str) ->
         level = [files[name] for name in dict.fromkeys(names) if name in files]
         ours += level
         theirs += sorted(level, key=lambda each: each.rank, reverse=True)
-    if ours != theirs:
-        before = _winners(theirs, profile)
-        for name, (path, key, value) in _winners(ours, profile).items():
+    if ours == theirs:
+        return
+    platforms = {e for file in ours for document in file.documents for e in document.platforms}
+    for platform in ("", *platforms):
+        before = _winners(theirs, profile, platform)
+        for name, (path, key, value) in _winners(ours, profile, platform).items():
             if value != before[name][2]:
                 yield f"{key} now comes from {path}, not {before[name][0]}"
 
 
 def _winners(
-    strongest_first: Sequence[RankedFile], profile: str
+    strongest_first: Sequence[RankedFile], profile: str, platform: str
 ) -> dict[str, tuple[str, str, str]]:
     """Return the path, spelling and value of each key. Spring takes a list whole from one file."""
     winners: dict[str, tuple[str, str, str]] = {}
     for file in reversed(strongest_first):
-        for document in (each for each in file.documents if _may_apply(each, profile)):
+        for document in (each for each in file.documents if _may_apply(each, profile, platform)):
             whole: dict[str, list[tuple[str, str]]] = {}
             for key, value in document.properties.items():
                 head = re.split(r"\[\d+\]", key)[0]
@@ -80,7 +83,9 @@ def _winners(
     return winners
 
 
-def _may_apply(document: SpringDocument, profile: str) -> bool:
+def _may_apply(document: SpringDocument, profile: str, platform: str) -> bool:
+    if document.platforms and platform not in document.platforms:
+        return False
     try:
         return not document.condition or any(holds(e, [profile]) for e in document.condition)
     except InvalidArgumentError:

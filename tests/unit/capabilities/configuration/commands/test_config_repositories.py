@@ -106,6 +106,21 @@ def test_flat_keys_are_bounded() -> None:
         spring_documents("a.yml", content)
 
 
+def test_a_document_for_a_cloud_platform_hides_no_changed_winner(
+    tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """Regression: its value won on both sides, although other platforms get another value now."""
+    cloud = "spring.config.activate.on-cloud-platform: kubernetes\n"
+    general = {"orders.yml": f"a: 1\n---\n{cloud}a: 2", "shared/application.yml": "a: 2"}
+    checkout(tmp_path, {**general})
+
+    async def body(command: Command, _items: Configuration) -> None:
+        assert not await command("import", tmp_path, "--search-paths", "shared")
+
+    with_commands(body)
+    assert "a now comes from orders.yml, not shared/application.yml" in capsys.readouterr().err
+
+
 def test_changed_winners_and_items_without_files_are_named(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
