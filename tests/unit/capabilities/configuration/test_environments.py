@@ -82,6 +82,23 @@ def test_a_document_for_a_cloud_platform_has_its_own_keys() -> None:
     assert promoted(source, target, ["b"])[0].decode() == f"a: 2\nb: 1\n{cloud}"
 
 
+@pytest.mark.parametrize(
+    ("syntax", "line"), [("yaml", '"cors[{}].origin": x\n'), ("properties", "cors[{}].origin=x\n")]
+)
+def test_the_order_of_patterns_in_a_map_counts(syntax: str, line: str) -> None:
+    """Regression: a promotion put `/health` after `/**`, and a comparison saw no difference."""
+
+    def paths(text: str) -> ItemContent:
+        return item("".join(map(line.format, text.split())), syntax)
+
+    source = paths("/health /a/* /b/* /**")
+    assert compared(source, paths("/a/* /b/* /** /health")).reordered == ["cors[/health]"]
+    assert compared(source, paths("/b/* /a/* /health /**")).reordered == []
+    with pytest.raises(InvalidArgumentError, match=r"cors\[/health\] and a pattern"):
+        promoted(source, paths("/a/* /b/* /**"), [], with_missing=True)
+    assert len(promoted(source, paths("/b/*"), [], with_missing=True)[1]) == 3
+
+
 def test_missing_keys_are_told_from_other_values() -> None:
     """A list is one key, a profile's keys are its own, and a password is never shown."""
     profile = "---\nspring.config.activate.on-profile: eu\n"

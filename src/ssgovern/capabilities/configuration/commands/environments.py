@@ -105,7 +105,13 @@ async def compare(
             for item in found.items
             for each in item.respelled
         ]
-        print_json(sides | {"same": found.same, "items": items, "respelled": respelled})
+        reordered = [
+            {"group": item.group, "name": item.name, "key": each}
+            for item in found.items
+            for each in item.reordered
+        ]
+        notices = {"respelled": respelled, "reordered": reordered}
+        print_json(sides | {"same": found.same, "items": items} | notices)
     else:
         for each in found.items:
             click.echo("\n".join(map(visible, _lines(each, *labels))))
@@ -159,6 +165,8 @@ def _lines(item: ItemDifference, source: str, target: str) -> Iterator[str]:
             )
     for _, own, other in item.respelled:
         yield f"  spelled differently: {own} in {source}, {other} in {target}"
+    for key in item.reordered:
+        yield f"  in another order: {key} and a pattern with *; the first match may win"
     for side, label in ((1, source), (0, target)):
         texts = (_bracketed(each.parts) or each.text for each in _own_lines(item, side))
         yield from (f"  line only in {label}: {each}" for each in texts)

@@ -89,6 +89,10 @@ TEXTS = {
         " {respelled} 个。",
     ),
     "compare_hidden": Text("A hidden part differs.", "被隐藏的部分不同。"),
+    "compare_reordered": Text(
+        "In another order: {name} and a pattern with *. The first match may win.",
+        "顺序不同：{name} 与带 * 的模式。先匹配的可能优先生效。",
+    ),
     "compare_respelled": Text(
         "Spelled differently: {source} in {ns}, {target} in {namespace}. As keys of a map, these"
         " are two keys.",

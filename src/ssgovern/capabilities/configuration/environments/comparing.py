@@ -98,7 +98,7 @@ async def compare(
             else:
                 found.append(_without_contents(group, name, own, other))
         found += await differences(pairs)
-    found = [each for each in found if each.status != "same" or each.respelled]
+    found = [each for each in found if each.status != "same" or each.respelled or each.reordered]
     found.sort(key=lambda each: (each.rank, each.group, each.name))
     return Comparison(found, len(names) - sum(each.status != "same" for each in found))
 

@@ -19,6 +19,7 @@ from ssgovern.capabilities.configuration.environments.keys import (
     spelling_of,
     syntax_of,
 )
+from ssgovern.capabilities.configuration.environments.ordering import misplaced
 from ssgovern.capabilities.configuration.environments.problems import KeyProblem
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.passwords import HIDDEN, is_credential, without_passwords
@@ -59,6 +60,8 @@ class ItemDifference(NamedTuple):
     """Keys that count as one, with each side's spelling. They leave the status `same`."""
     marks: Sequence[tuple[Marked, Marked]] = ()
     """The two values of each of `changed`, with their differences marked."""
+    reordered: Sequence[str] = ()
+    """Keys of a map that are on the other side of a pattern. They leave the status `same`."""
 
     @property
     def rank(self) -> int:
@@ -119,6 +122,7 @@ def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDif
         extra=extra,
         changed=changed,
         respelled=[*filter(None, starmap(_respelled, both))],
+        reordered=[*map(_encodable, dict.fromkeys(misplaced(ours, theirs).values()))],
         marks=[marked(each.source or "", each.target or "") for each in changed],
     )
 

@@ -52,6 +52,11 @@ class KeyProblem(Catalog):
         "replacing {} would drop the comments in its value: edit the item by hand",
         "替换 {} 会丢失其值中的注释，请手动编辑",
     )
+    ORDER = Text(
+        "{} and a pattern with * would be in another order than in the source, and the first match"
+        " may win: edit the item by hand",
+        "{} 与带 * 的模式的先后顺序将与来源不同，而先匹配的可能优先生效，请手动编辑",
+    )
     UNSAFE = Text(
         "{} cannot be written without changing other keys: edit the item by hand",
         "无法在不影响其他键的情况下写入 {}，请手动编辑",

@@ -1,7 +1,7 @@
 """Copies chosen keys from one environment's item into another's. Pure.
 
 Invariant: the result is read back. It is returned only if the chosen keys have the source's values,
-and all other keys have kept theirs.
+and all other keys have kept theirs, and no key has come to stand on the wrong side of a pattern.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from ssgovern.capabilities.configuration.environments.keys import (
     path_of,
     syntax_of,
 )
+from ssgovern.capabilities.configuration.environments.ordering import misplaced
 from ssgovern.capabilities.configuration.environments.problems import KeyProblem
 from ssgovern.capabilities.configuration.environments.yaml_editing import with_key
 from ssgovern.errors import InvalidArgumentError
@@ -70,6 +71,7 @@ def promoted(
         if not _reads_as(syntax, text.encode(), expected):
             raise InvalidArgumentError(KeyProblem.UNSAFE(key.label), field="key")
         changed.append(key.label)
+    _check_order(ours, theirs, keys_of(syntax, text.encode()) or {})
     return (bom + text).encode(), changed
 
 
@@ -99,6 +101,13 @@ def _id_of(label: str, keys: Keys) -> KeyId:
         if id_ in keys:
             return id_
     raise InvalidArgumentError(KeyProblem.NO_KEY(label), field="key")
+
+
+def _check_order(source: Keys, before: Keys, after: Keys) -> None:
+    known = misplaced(source, before)
+    for each, label in misplaced(source, after).items():
+        if each not in known:
+            raise InvalidArgumentError(KeyProblem.ORDER(label), field="key")
 
 
 def _meanings(keys: Keys) -> dict[KeyId, object]:
