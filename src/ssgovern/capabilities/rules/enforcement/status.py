@@ -2,20 +2,38 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from typing import NamedTuple
 
-from ssgovern.bilingual import Language
+from ssgovern.bilingual import Language, Text
 from ssgovern.capabilities.rules.enforcement.wording import CAUSES, OTHER_NAMES, Enforcement
 
 NAMED_MAX = 5
 """How many processes with the same cause a message names."""
+_AT = Text("{name} at {places}", "{name}（{places}）")
+_OR = Text(" or ", " 或 ")
+_SOME = Text(
+    "{count} of the {total} instances of {placed}", "{placed}的 {total} 个实例中的 {count} 个"
+)
+_PLACED = re.compile(r"(?:(\d+) of the (\d+) instances of )?(.+) at (\S+(?: or \S+)*)")
 
 
-def named(processes: Sequence[str]) -> str:
+def named(processes: Sequence[str], language: Language = "en") -> str:
     """Return the first few of some processes, for a message."""
     more = len(processes) - NAMED_MAX
-    return ", ".join(processes[:NAMED_MAX]) + (f" (+{more})" if more > 0 else "")
+    first = processes[:NAMED_MAX]
+    names = "、".join(map(_in_chinese, first)) if language == "zh" else ", ".join(first)
+    return names + (f" (+{more})" if more > 0 else "")
+
+
+def _in_chinese(process: str) -> str:
+    """Translate a process's name. It is kept in English, because JSON lists it so."""
+    if (found := _PLACED.fullmatch(process)) is None:
+        return process
+    count, total, name, places = found.groups()
+    placed = _AT.zh.format(name=name, places=places.replace(_OR.en, _OR.zh))
+    return _SOME.zh.format(count=count, total=total, placed=placed) if count else placed
 
 
 class Shortfall(NamedTuple):
@@ -46,6 +64,10 @@ class Shortfall(NamedTuple):
     def named(self) -> str:
         """The first few processes, for a message."""
         return named(self.processes)
+
+    def named_in(self, language: Language) -> str:
+        """Like `named`, in a language."""
+        return named(self.processes, language)
 
     def __str__(self) -> str:
         reason, remedy = self.said()
@@ -106,6 +128,10 @@ class RuleStatus(NamedTuple):
     def enforcers(self) -> str:
         """The first few processes that enforce the rule, for a message."""
         return named(self.enforcing)
+
+    def enforcers_in(self, language: Language) -> str:
+        """Like `enforcers`, in a language."""
+        return named(self.enforcing, language)
 
     @property
     def is_faulty(self) -> bool:
