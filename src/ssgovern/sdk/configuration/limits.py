@@ -11,7 +11,11 @@ CONFIG_INLINE_BYTES_MAX = 2 << 10
 because parsing 512 KiB of YAML takes a second.
 """
 CONFIG_WRITTEN_OUT_MAX = 2 * CONFIG_CONTENT_BYTES_MAX
-"""The most characters that a YAML document may have once its aliases are expanded."""
+"""The most characters that a YAML document may have once its aliases are expanded.
+
+Its nesting is bounded by Python's recursion limit, at a few hundred levels. A deeper document is
+rejected.
+"""
 CONFIG_PUSH_BYTES_MAX = 32 << 10
 """The largest content pushed to subscribers. They fetch larger content themselves."""
 CONFIG_AUDITED_BYTES_MAX = 128 << 10
