@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import pkgutil
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, fields
 from functools import cache
 from importlib import import_module
@@ -23,9 +23,12 @@ from ssgovern.server.components import NodeComponents, Service, Settings
 from ssgovern.sim.components import SimulatedComponents
 
 if TYPE_CHECKING:
+    from ssgovern.capabilities.configuration.inbox import OtherProposal
     from ssgovern.capabilities.configuration.review.changes import ItemReview
     from ssgovern.capabilities.configuration.validating.formats import ItemFormat
     from ssgovern.capabilities.telemetry.changes.bodies import ChangeSource
+    from ssgovern.cli.options import Target
+    from ssgovern.sdk.client.registry import Registry
 
 ENTRY_POINTS = "ssgovern.capabilities"
 """The entry point group in which packages register capabilities."""
@@ -61,6 +64,8 @@ class Capability(NodeComponents[Service, Settings], CommandComponents, Simulated
     """Given a group and a name, returns None unless `derived_items` has an item of that name."""
     changes: Component[ChangeSource] = None
     """The capability's additions to the list of changes, and the versions that it hides there."""
+    to_review: Component[Callable[[Registry, Target], Awaitable[list[OtherProposal]]]] = None
+    """The capability's additions to what `config inbox` lists for the caller's review."""
 
     def __post_init__(self) -> None:
         # Those packages also name their components as `module:attribute`.

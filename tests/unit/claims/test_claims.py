@@ -16,6 +16,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
+from unittest.mock import AsyncMock
 
 import pytest
 from claim_site import INTERFACES, PROTECTED, Claim, Site, commands, eventually, with_site
@@ -38,6 +39,7 @@ from support.ports import free_port
 import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
+from ssgovern.capabilities.rollouts import preflight
 from ssgovern.capabilities.rules import consumers
 from ssgovern.protocols.nacos import limits as nacos_limits
 
@@ -517,6 +519,30 @@ def test_a_proposal_is_no_success_until_it_is_approved_and_used(interface: str) 
                 else:
                     claim = await approved(site, send())
                 await judge(claim, programs, is_obeyed, (kind, name))
+
+    with_site(body)
+
+
+def test_the_inbox_lists_a_proposed_rollout_for_those_who_may_approve_it(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """Regression: the command said that nothing was waiting, although the console listed it."""
+    # The survey before a rollout needs a collector, which this site lacks.
+    monkeypatch.setattr(preflight, "survey", AsyncMock(return_value=False))
+
+    async def body(site: Site) -> None:
+        nothing = "Nothing is waiting for your review.\n"
+        await site.admin.register(PROTECTED, host="127.0.0.1", port=1, version="v1")
+        await site.http("POST /rollouts/default", service=PROTECTED, to="v2")
+        assert (await site.command("config inbox")).text == nothing
+        for rights in ["config-read", "read"], ["config-read", "config-approve"]:
+            await site.access.set_role(rights[1], [("default", "*/*", rights)])
+            site.token = (await site.access.create_token(roles=[rights[1]])).token
+            assert (await site.command("config inbox")).text == nothing
+        site.token = (await site.access.create_token(roles=["admin"])).token
+        assert f"ss-govern rollout approve {PROTECTED}" in (await site.command("config inbox")).text
+        [listed] = json.loads((await site.command("config inbox --json")).text)["also_to_review"]
+        assert (listed["kind"], listed["name"]) == ("rollout", PROTECTED)
 
     with_site(body)
 

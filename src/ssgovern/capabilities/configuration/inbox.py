@@ -11,6 +11,19 @@ _NEWS_MS = 3 * 86_400_000
 """How long a refusal counts as new, unless its author proposes again."""
 
 
+class OtherProposal(NamedTuple):
+    """Something other than a change of an item that waits for a person's review."""
+
+    kind: str
+    namespace: str
+    group: str
+    name: str
+    summary: str
+    author: str
+    command: str
+    """The command that approves it."""
+
+
 class Inbox(NamedTuple):
     """The proposals that a person may read. Each is in one list."""
 

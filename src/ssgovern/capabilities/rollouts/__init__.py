@@ -12,6 +12,7 @@ from ssgovern.capability import Capability, LazyModule
 
 if TYPE_CHECKING:
     import ssgovern.capabilities.rollouts.changes
+    import ssgovern.capabilities.rollouts.commands.progress
     import ssgovern.capabilities.rollouts.commands.rollout
     import ssgovern.capabilities.rollouts.console
     import ssgovern.capabilities.rollouts.doctor
@@ -33,6 +34,7 @@ def _describe() -> Capability[here.service.RolloutService, None]:
         http=lambda: here.http.OPERATIONS,
         console=lambda: here.console.CONSOLE,
         changes=lambda: here.changes.SOURCE,
+        to_review=lambda: here.commands.progress.to_review,
         doctor=lambda: here.doctor.check,
         commands={
             "rollout": (

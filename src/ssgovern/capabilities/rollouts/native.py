@@ -44,5 +44,6 @@ OPERATIONS: dict[str, NativeOperation[Any]] = {
     "command": _operation(_command, GUARDED),
     "newest": _operation(lambda do, key, _: do.newest(key)),
     "history": _operation(lambda do, key, _: do.history(key)),
+    "to_approve": _operation(lambda do, _, call: do.to_approve(call.reach_of("read"))),
     "recent": _operation(lambda do, key, call: do.recent(key.namespace, call.reach_of("read"))),
 }

@@ -36,6 +36,17 @@ _RECENT_MS = 86_400_000
 _POLL_S = 0.2
 
 
+def awaits_approval_by(
+    rollout: Rollout, caller: str, allows: Callable[[str, ServiceKey], bool]
+) -> bool:
+    """Whether a rollout belongs in a caller's inbox."""
+    return (
+        rollout.state == "proposed"
+        and person_of(rollout.setup.author) != person_of(caller)
+        and allows(APPROVE.right, changed_item(rollout.key, rollout.plan.config))
+    )
+
+
 class RolloutOperations:
     """The operations of one caller."""
 
@@ -62,6 +73,16 @@ class RolloutOperations:
         since_ms = self._service.runtime.wall_ms() - _RECENT_MS
         found = await self._ledger.changed_since(namespace, since_ms)
         return [self._shown(e) for e in found if reach is None or reach.matches(e.key)]
+
+    async def to_approve(self, reach: Reach | None) -> list[Rollout]:
+        """Return the proposed rollouts of all namespaces that the caller may approve."""
+        found = await self._ledger.changed_since("", self._service.runtime.wall_ms())
+        return [
+            self._shown(each)
+            for each in found
+            if (reach is None or reach.matches(each.key))
+            and awaits_approval_by(each, self._caller, self._actor.allows)
+        ]
 
     async def start(self, key: ServiceKey, asked: bodies.RolloutAsk) -> Rollout:
         """Start a rollout, and wait a moment for callers to have its first rule.

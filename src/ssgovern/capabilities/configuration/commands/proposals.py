@@ -16,11 +16,13 @@ from ssgovern.capabilities.configuration.commands.output import (
 from ssgovern.capabilities.configuration.commands.text import note_if_binary, show_difference
 from ssgovern.capabilities.configuration.inbox import inbox_of
 from ssgovern.capabilities.configuration.validating.formats import changed_sentences
+from ssgovern.capability import Capability
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, print_json, print_table, visible
+from ssgovern.components import with_component
 from ssgovern.errors import NotFoundError
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.values import ConfigProposal
@@ -76,11 +78,19 @@ async def inbox(target: Target) -> int:
     """
     async with connected(target) as registry:
         found = inbox_of(await registry.configuration.all_proposals())
+        sources = with_component(Capability, lambda each: each.to_review)
+        more = [each for _, source in sources for each in await source(registry, target)]
         authors = await _authors(registry, found.to_review + found.own + found.others)
+        authors |= await shown_authors(registry, (each.author for each in more))
     if target.json:
-        print_json({name: [*map(_document, each)] for name, each in found._asdict().items()})
+        lists = {name: [*map(_document, each)] for name, each in found._asdict().items()}
+        print_json(lists | {"also_to_review": [each._asdict() for each in more]})
         return EXIT_OK
-    if not found.to_review:
+    if more:
+        click.echo("Waiting for your approval:")
+        rows = [(f"{e.kind} of {e.name}", e.summary, authors[e.author], e.command) for e in more]
+        print_table(("WHAT", "CHANGE", "BY", "TO APPROVE"), rows)
+    elif not found.to_review:
         click.echo("Nothing is waiting for your review.")
     headings = "Waiting for your review:", "Your proposals:", "Other pending proposals:"
     for heading, each in zip(headings, found, strict=True):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import shlex
 import sys
 import time
 from collections.abc import Mapping
@@ -12,6 +13,7 @@ from datetime import datetime
 
 import click
 
+from ssgovern.capabilities.configuration.inbox import OtherProposal
 from ssgovern.capabilities.rollouts import limits, summary, view, wording
 from ssgovern.capabilities.rollouts.judging import signals
 from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, Rollout, RolloutEvent
@@ -24,12 +26,14 @@ from ssgovern.errors import (
     DeadlineExceededError,
     NotFoundError,
     OverloadedError,
+    PermissionDeniedError,
     RevisionConflictError,
     ShardUnavailableError,
     ShuttingDownError,
     UnavailableError,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.model.names import place_options
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import rollouts_pb2 as pb
@@ -82,6 +86,26 @@ class RolloutClient:
         """Like `ask`, for the operations that answer with a list."""
         answer = view.RolloutList.model_validate_json(await self.ask(operation))
         return [*map(view.state_shown, answer.rollouts)]
+
+
+async def to_review(registry: Registry, target: Target) -> list[OtherProposal]:
+    """Return the rollouts that the caller may approve, for `config inbox`."""
+    try:
+        found = await RolloutClient(registry, target, "").listed("to_approve")
+    except PermissionDeniedError:
+        # A reviewer of items need not have the right to read any service.
+        return []
+    return [
+        OtherProposal(
+            "rollout",
+            *each.key,
+            wording.title(each),
+            each.setup.author,
+            f"ss-govern rollout approve {shlex.quote(each.service)}"
+            + place_options(each.key.namespace, each.key.group),
+        )
+        for each in found
+    ]
 
 
 def note(text: str, tone: str = "") -> None:

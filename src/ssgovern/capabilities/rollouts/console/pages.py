@@ -14,11 +14,10 @@ from ssgovern.capabilities.rollouts.console import charts, deployments
 from ssgovern.capabilities.rollouts.http import operations_for
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.model import ALL, AWAITING_ROLLOUT, Rollout
-from ssgovern.capabilities.rollouts.operations import changed_item
+from ssgovern.capabilities.rollouts.operations import awaits_approval_by, changed_item
 from ssgovern.capabilities.rollouts.step_parser import read_steps
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
-from ssgovern.model.authors import person_of
 from ssgovern.model.instance import version_of
 from ssgovern.sdk.rules.language.parsing import parse_document
 from ssgovern.sdk.rules.language.values import RuleSyntaxError, duration
@@ -144,7 +143,7 @@ async def _flags(site: Site, call: ConsoleCall) -> list[ServiceFlag]:
 
 async def _to_approve(site: Site, call: ConsoleCall) -> list[SearchHit]:
     found = await _newest(site, call) if is_granted(call, "read") else []
-    me = "" if call.who is None else person_of(call.who.name)
+    me = "" if call.who is None else call.who.name
     return [
         SearchHit(
             call.renderer.say("rollouts_to_approve", service=each.service),
@@ -152,9 +151,7 @@ async def _to_approve(site: Site, call: ConsoleCall) -> list[SearchHit]:
             place_of(each.key),
         )
         for each in (() if isinstance(found, SsGovernError) else found)
-        if each.state == "proposed"
-        and person_of(each.setup.author) != me
-        and site.allows(call, "config-approve", changed_item(each.key, each.plan.config))
+        if awaits_approval_by(each, me, partial(site.allows, call))
     ]
 
 
