@@ -117,7 +117,10 @@ def test_a_change_goes_through_a_refusal_to_production(
     admin.get_by_role("button", name="New namespace").click()
     admin.locator("#namespace-id").fill("live")
     admin.get_by_label("Changes need approval").check()
+    expect(admin.locator("#no-reviewers")).to_be_visible()
     admin.get_by_label("lea").check()
+    expect(admin.locator("#no-reviewers")).to_be_hidden()
+    admin.locator("#namespace-production").check()
     accessible(admin)
     admin.get_by_role("button", name="Save").click()
     expect(admin.locator("#namespace-live")).to_contain_text("required")
@@ -137,6 +140,8 @@ def test_a_change_goes_through_a_refusal_to_production(
     lea.locator("#inbox-to_review").get_by_role("link", name="pool.yaml").click()
     lea.get_by_role("button", name="Refuse").click()
     lea.get_by_label("Reason").fill("too <b>large</b>")
+    banner = "sheet => getComputedStyle(sheet, '::before').content"
+    assert lea.locator("#sheet[data-production]").evaluate(banner) == "none"
     accessible(lea)
     lea.locator("#sheet").get_by_role("button", name="Refuse").click()
 
@@ -145,12 +150,24 @@ def test_a_change_goes_through_a_refusal_to_production(
     shot(dev, "inbox")
     dev.locator("#inbox-own").get_by_role("link", name="pool.yaml").click()
     accessible(dev)
-    dev.get_by_role("link", name="Continue from its text").click()
+    dev.get_by_role("link", name="Edit and resubmit").click()
     expect(dev.locator("textarea[name=content]")).to_have_value("size: 9999\n")
+    submit("size: 9\n")
+    dev.get_by_role("button", name="Withdraw").click()
+    expect(dev.locator("#ask")).to_contain_text("Withdraw your proposal")
+    expect(dev.locator("#ask [data-production]")).to_be_hidden()
+    dev.locator("#ask [value=yes]").click()
+    expect(dev.locator(".proposal.open")).to_have_count(0)
+    dev.goto("/config/edit?ns=live&item=pool.yaml")
     submit("size: 99\n")
+    expect(lea.locator(".proposal.open ins")).to_contain_text("size: 99")
     lea.get_by_role("button", name="Approve").click()
+    expect(lea.locator("#ask [data-production]")).to_be_visible()
     lea.locator("#ask").get_by_role("button", name="Approve").click()
     expect(dev.locator("#config-content")).to_contain_text("size: 99")
+    admin.goto("/telemetry/changes?ns=live")
+    expect(admin.locator(".changes")).to_contain_text("approved by lea")
+    expect(admin.locator(".changes")).to_contain_text("To undo: ss-govern config delete")
 
     dev.get_by_role("button", name="Propose to delete").click()
     expect(dev.locator("#ask")).to_contain_text("nothing changes until a reviewer approves")
@@ -161,6 +178,24 @@ def test_a_change_goes_through_a_refusal_to_production(
     admin.locator("#ask [value=yes]").click()
     expect(lea.locator(".proposal.outdated")).to_contain_text("Its author was removed")
     expect(lea.get_by_role("button", name="Approve")).to_have_count(0)
+
+    admin.goto("/namespaces")
+    admin.locator("#namespace-live").get_by_role("button").click()
+    admin.get_by_label("Changes need approval").uncheck()
+    admin.get_by_role("button", name="Save").click()
+    expect(admin.locator("#approval-off")).to_contain_text("Confirm that you want")
+    admin.get_by_label("Yes, turn approval off").check()
+    admin.get_by_role("button", name="Save").click()
+    expect(admin.locator("#namespace-live")).not_to_contain_text("required")
+    admin.goto("/audit?of_namespace=live")
+    for sentence in (
+        "Marked live as production",
+        "Turn approval on for live",
+        "Refuse a change of live/default/pool.yaml",
+        "Withdraw a change of live/default/pool.yaml",
+        "Turn approval off for live",
+    ):
+        expect(admin.locator("#audit").get_by_text(sentence, exact=True)).to_have_count(1)
 
 
 def test_a_proposal_is_not_replaced_without_a_warning(
@@ -193,7 +228,7 @@ def test_a_proposal_is_not_replaced_without_a_warning(
     expect(warning).to_be_visible()
     page.goto(editor)
     expect(content).to_have_value("pool: 3\n")
-    page.get_by_role("link", name="Continue from its text").click()
+    page.get_by_role("link", name="Edit and resubmit").click()
     expect(content).to_have_value("pool: 4\n")
     content.fill("pool: 5\n")
     page.locator("#check").click()

@@ -132,7 +132,7 @@ def test_a_version_is_tried_with_some_and_promoted(
     expect(share).to_be_hidden()
     page.get_by_label("all programs").focus()
     page.keyboard.press("ArrowDown")
-    expect(page.get_by_label("some first")).to_be_checked()
+    expect(page.get_by_label("some programs first")).to_be_checked()
     expect(share).to_have_value("10")
     share.fill("0")
     page.locator("#publish").click()

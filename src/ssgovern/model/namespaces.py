@@ -10,6 +10,10 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.model.names import DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
 
+PRODUCTION_PREFIX = "ssg-production/"
+"""With a namespace's id, names the item of `SYSTEM_NAMESPACE` that marks it as production."""
+REVIEWER_ACTIONS = ("read", "config-read", "config-approve")
+"""What the role `NAMESPACE-reviewer` grants, which exists while approval is switched on."""
 NAMESPACES_GROUP = "nacos-namespaces"
 """Has an item for each named namespace, in the namespace that stands for Nacos's `public`."""
 NAMESPACE_NAME_CHARS_MAX = 128

@@ -12,12 +12,11 @@ from typing import NamedTuple
 from ssgovern.bilingual import Catalog, Text
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Reach, ServiceKey, check_name
-from ssgovern.model.namespaces import role_name
+from ssgovern.model.namespaces import REVIEWER_ACTIONS, role_name
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.wire.pb import access_pb2
 
 _APPROVE = "config-approve"
-_ACTIONS = ("read", "config-read", _APPROVE)
 
 
 class SwitchProblem(Catalog):
@@ -95,7 +94,7 @@ async def set_approval(
             problem = SwitchProblem.HELD_BY_TOKEN(token=token.id, role=role.name)
             raise InvalidArgumentError(problem, field="approval")
     if not before.is_on:
-        await administration.set_role(role.name, [(namespace, "*", _ACTIONS)])
+        await administration.set_role(role.name, [(namespace, "*", REVIEWER_ACTIONS)])
     for user in users:
         if (user.name in wanted) != (user.name in before.reviewers):
             kept = [each for each in user.roles if each != role.name]
@@ -124,7 +123,7 @@ def _check_on(
 
 
 def _role(namespace: str) -> access_pb2.AccessRole:
-    grant = access_pb2.AccessGrant(namespace=namespace, service="*", actions=_ACTIONS)
+    grant = access_pb2.AccessGrant(namespace=namespace, service="*", actions=REVIEWER_ACTIONS)
     return access_pb2.AccessRole(name=role_name(namespace, "reviewer"), grants=[grant])
 
 

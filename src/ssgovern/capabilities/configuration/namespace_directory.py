@@ -21,10 +21,11 @@ from ssgovern.model.namespaces import (
     NAMESPACE_DESCRIPTION_CHARS_MAX,
     NAMESPACE_NAME_CHARS_MAX,
     NAMESPACES_GROUP,
+    PRODUCTION_PREFIX,
     NamedNamespace,
     NamespaceNames,
 )
-from ssgovern.sdk.configuration.namespaces import PRODUCTION_PREFIX, holds_anything
+from ssgovern.sdk.configuration.namespaces import holds_anything
 from ssgovern.server.api.cluster_client import ClusterClient
 
 _logger = logging.getLogger("ssgovern.config")

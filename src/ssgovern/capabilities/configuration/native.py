@@ -221,7 +221,9 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
         permit.has_effect = not response.unchanged
         if permit.has_effect:
             changes = [("proposal", str(request.proposal), ""), ("comment", "", request.comment)]
-            if not request.refused:
+            if request.refused:
+                changes.append(("decision", "", "withdrawn" if is_own else "refused"))
+            else:
                 changes = [*changes[:1], *call.service.changes_of(key_from_wire(item), outcome)]
             permit.changes = changes
             if call.is_node:

@@ -19,7 +19,8 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import print_json, toned, visible
 from ssgovern.errors import DeadlineExceededError, InvalidArgumentError, UnavailableError
 from ssgovern.sdk.client.operating.audit import AuditFilter, AuditTail, audit_page
-from ssgovern.sdk.client.operating.audit_wording import LINE, changes_in_words
+from ssgovern.sdk.client.operating.audit_wording import LINE, changes_in_words, shown_changes
+from ssgovern.wire.audit_meaning import meaning_of
 from ssgovern.wire.pb import native_pb2
 
 _POLL_S = 0.5
@@ -27,9 +28,14 @@ _VERBS = {
     "config.propose": "propose a change of",
     "config.approve": "approve a change of",
     "config.refuse": "refuse or withdraw a change of",
+    "config.refused": "refuse a change of",
+    "config.withdrawn": "withdraw a change of",
     "config.read_secret": "read the secret",
     "config.purge": "purge old versions of",
     "access.own_password": "change the password of",
+    "namespace.approval_on": "turn approval on for",
+    "namespace.approval_off": "turn approval off for",
+    "namespace.unmarked": "removed the production mark of",
 }
 """The operations whose own verb does not make a sentence with their subject."""
 
@@ -176,7 +182,7 @@ def line_of(each: native_pb2.AuditEntry, who: str = "") -> str:
         visible(f"({each.way}, from {each.origin or '?'}, node {each.node_id})"), "dim", sys.stdout
     )
     lines = [f"{_when(each.time_ms)}  {outcome}  {visible(f'{who or each.who}: {said}')}  {at}"]
-    for change in each.changes:
+    for change in shown_changes(each):
         for sign, text in (("-", change.before), ("+", change.after)):
             if text and (line := LINE.fullmatch(change.name)):
                 lines.append(visible(f"    {line[1]:>4} {sign} {text}"))
@@ -184,12 +190,15 @@ def line_of(each: native_pb2.AuditEntry, who: str = "") -> str:
 
 
 def _request(entry: native_pb2.AuditEntry) -> str:
-    area, _, verb = entry.operation.partition(".")
+    operation, subject = meaning_of(entry)
+    if operation == "namespace.marked":
+        return f"marked {subject} as production"
+    area, _, verb = operation.partition(".")
     if area in ("", "http"):
         return f"{entry.action} {entry.target}".rstrip()
     kind = "" if area in ("config", "access") else f" {area.removesuffix('s')}"
-    words = _VERBS.get(entry.operation, verb.replace("_", " ") + kind)
-    return f"{words} {entry.subject}".rstrip()
+    words = _VERBS.get(operation, verb.replace("_", " ") + kind)
+    return f"{words} {subject}".rstrip()
 
 
 def _when(time_ms: int) -> str:

@@ -13,14 +13,16 @@ from collections.abc import Awaitable, Callable
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import ServiceKey, check_name
 from ssgovern.model.names import SYSTEM_NAMESPACE
-from ssgovern.model.namespaces import NAMESPACES_GROUP, NamedNamespace, NamespaceNames
+from ssgovern.model.namespaces import (
+    NAMESPACES_GROUP,
+    PRODUCTION_PREFIX,
+    NamedNamespace,
+    NamespaceNames,
+)
 from ssgovern.sdk.client.capability import in_namespace
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.wire.pb import configuration_pb2 as pb
-
-PRODUCTION_PREFIX = "ssg-production/"
-"""With a namespace's id, names the item of `SYSTEM_NAMESPACE` that marks it as production."""
 
 
 async def namespace_names(registry: Registry, *, fresh: bool = False) -> NamespaceNames:

@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from ssgovern.core.controller.access import ADMIN, EMPTY_ACCESS, Grant, User
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.model.namespaces import REVIEWER_ACTIONS, role_name
 from ssgovern.server.service.access import TOKEN_PREFIX
 from ssgovern.server.service.audit import Changed
 from ssgovern.server.service.guards import Actor, Guard, Permit
@@ -35,6 +36,8 @@ def admit_to_access(actor: Actor, request: native_pb2.AccessRequest) -> Permit:
             guard, name = SET_ROLE, request.role.name
             old = before.roles[name].grants if name in before.roles else ()
             changes = [("grants", grants_text(old), grants_text(request.role.grants))]
+            if (namespace := _switched(name, request.role.grants)) and not _switched(name, old):
+                changes.append(("approval", "", namespace))
         case "token":
             guard, name, token = CREATE_TOKEN, request.token.id, request.token
             given = {"roles": ", ".join(token.roles), "note": token.note, "owner": token.owner}
@@ -43,6 +46,8 @@ def admit_to_access(actor: Actor, request: native_pb2.AccessRequest) -> Permit:
             guard, name = REMOVE_USER, request.remove_user
         case "remove_role":
             guard, name = REMOVE_ROLE, request.remove_role
+            if name in before.roles and (namespace := _switched(name, before.roles[name].grants)):
+                changes = [("approval", namespace, "")]
         case "revoke_token":
             if request.revoke_token.startswith(f"{TOKEN_PREFIX}_"):
                 # Of a whole token, neither the response nor the audit log may show the secret.
@@ -58,6 +63,14 @@ def admit_to_access(actor: Actor, request: native_pb2.AccessRequest) -> Permit:
 def grants_text(grants: Iterable[Grant | access_pb2.AccessGrant]) -> str:
     """Return grants as `--grant` spells them."""
     return "; ".join(f"{each.namespace} {each.service} {','.join(each.actions)}" for each in grants)
+
+
+def _switched(role: str, grants: Sequence[Grant | access_pb2.AccessGrant]) -> str:
+    """Return the namespace whose switch for approval this role is, if any."""
+    if len(grants) != 1 or role != role_name(grants[0].namespace, "reviewer"):
+        return ""
+    is_switch = grants[0].service == "*" and {*grants[0].actions} == {*REVIEWER_ACTIONS}
+    return grants[0].namespace if is_switch else ""
 
 
 def _of_user(change: native_pb2.AccessUserChange, user: User) -> list[Changed]:

@@ -25,6 +25,7 @@ from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.passwords import HIDDEN, is_credential, without_passwords
 from ssgovern.server.service.access import ANYBODY, Principal
 from ssgovern.server.service.refused_clients import RefusedClients
+from ssgovern.wire.audit_meaning import meaning_of
 from ssgovern.wire.pb import native_pb2
 
 OK = "ok"
@@ -80,6 +81,9 @@ def matches(entry: native_pb2.AuditEntry, wanted: native_pb2.AuditRequest) -> bo
 
 def _is_about(entry: native_pb2.AuditEntry, wanted: native_pb2.AuditRequest) -> bool:
     subject, service = entry.subject or entry.target, wanted.service
+    meaning = meaning_of(entry)
+    if meaning.is_of_namespace and meaning.subject == wanted.namespace:
+        return not (wanted.item or service)
     if subject.startswith("/"):
         # A request that was rejected before its operation was known has only its path.
         path = f"{unquote(subject)}/"

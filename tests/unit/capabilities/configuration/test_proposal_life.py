@@ -13,6 +13,7 @@ from ssgovern.capabilities.configuration.approval_switch import set_approval
 from ssgovern.capabilities.configuration.inbox import inbox_of
 from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
+from ssgovern.cli.admin.audit import line_of
 from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
@@ -24,7 +25,7 @@ from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import encode
-from ssgovern.wire.pb import access_pb2, model_pb2
+from ssgovern.wire.pb import access_pb2, model_pb2, native_pb2
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 KEPT = pb.ConfigClosedKept(proposals=2, age_ms=1_000)
@@ -238,5 +239,11 @@ def test_the_switch_changes_only_its_own_role() -> None:
                 with pytest.raises(InvalidArgumentError, match="other rights"):
                     await set_approval(users, "prod", 0, on=True)
                 assert (await set_approval(users, "prod", 0, on=False)).other_roles == ["release"]
+            found_by = native_pb2.AuditRequest(namespace="live")
+            said = [line_of(each) for each in stage.node.audit.page(found_by).entries]
+            switched = [each for each in said if "turn approval" in each]
+            assert len(switched) == 2
+            assert ": turn approval off for live " in switched[0]
+            assert ": turn approval on for live;" in switched[1]
 
     run_world(0, life)

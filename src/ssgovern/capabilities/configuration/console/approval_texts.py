@@ -57,6 +57,19 @@ TEXTS = {
         "{told}. Its changes no longer need approval",
         "{told}，其中的更改不再需要审批",
     ),
+    "approval_off_confirm": Text("Yes, turn approval off", "确认关闭审批"),
+    "approval_off_help": Text(
+        "This deletes the role {role}, so its reviewers lose the rights that it grants.",
+        "此操作将删除角色 {role}，审批人将失去该角色授予的权限。",
+    ),
+    "approval_off_unconfirmed": Text(
+        "Confirm that you want to turn approval off.", "请先确认要关闭审批。"
+    ),
+    "no_reviewers": Text(
+        "No reviewer is chosen. Unless others get the right through a role, only administrators"
+        " can approve, and not their own changes.",
+        "尚未选择审批人。除非其他人通过角色获得审批权限，否则只有管理员可以审批，且不能批准自己的更改。",
+    ),
     "reviewers": Text("Reviewers", "审批人"),
     "reviewers_help": Text(
         "They get the role {role}. Administrators can approve too, and nobody can approve their"
@@ -89,7 +102,7 @@ TEXTS = {
     "proposal_n": Text("Proposal {n}", "变更申请 {n}"),
     "proposal_author": Text("Proposed by", "申请人"),
     "proposal_by": Text("Proposed by {who}", "申请人：{who}"),
-    "proposal_is_open": Text("open", "待审批"),
+    "proposal_is_open": Text("awaiting approval", "待审批"),
     "proposal_is_outdated": Text("outdated", "已过时"),
     "proposal_is_approved": Text("approved", "已批准"),
     "proposal_is_refused": Text("refused", "已拒绝"),
@@ -129,7 +142,7 @@ TEXTS = {
     "proposal_delete": Text("deletes the item", "删除该配置项"),
     "proposal_new": Text("This item has not been published yet.", "此配置项尚未发布。"),
     "proposal_own": Text("Your proposal {n} is still pending.", "你的变更申请 {n} 尚未处理。"),
-    "proposal_continue": Text("Continue from its text", "在其内容上继续编辑"),
+    "proposal_continue": Text("Edit and resubmit", "修改后重新提交"),
     "proposal_continued": Text(
         "You are editing the text of proposal {n}.",
         "你正在编辑变更申请 {n} 的内容。",

@@ -92,6 +92,9 @@ async def _store(site: Site, call: ConsoleCall) -> Response:
     names = await stored.namespaces.read(site.backend.cluster_client)
     if "is_new" in form and wanted.id in names:
         raise InvalidArgumentError(call.renderer.say("namespace_exists", id=wanted.id), field="id")
+    if "had_approval" in form and "approval" not in form and "confirm_off" not in form:
+        problem = call.renderer.say("approval_off_unconfirmed")
+        raise InvalidArgumentError(problem, field="confirm_off")
     await store_namespace(stored.configuration, names, wanted)
     told = call.renderer.say("did_namespace", name=wanted.name or wanted.id)
     if "approval" not in form and "had_approval" not in form:

@@ -52,7 +52,7 @@ TEXTS = {
     "namespace_edit": Text("Edit the namespace {ns}", "编辑命名空间 {ns}"),
     "namespace_id_help": Text(
         "Programs have it in their settings. It cannot be changed.",
-        "程序的配置中填写的是它。创建后不能更改。",
+        "程序通过此 ID 引用命名空间。创建后不能更改。",
     ),
     "namespace_name_help": Text(
         "Pages and notices show it instead of the id.", "页面和通知中显示名称，而不是 ID。"
@@ -392,7 +392,7 @@ TEXTS = {
         "The change needs approval. After that, start its rollout on the page of {name}.",
         "该变更需要审批。批准后，请在 {name} 的页面上开始灰度发布。",
     ),
-    "publish_some": Text("some first, on trial", "先在部分程序中灰度"),
+    "publish_some": Text("some programs first (gray release)", "先在部分程序中灰度"),
     "to_all": Text("all programs", "全部程序"),
     "to_share": Text("{n} % of the programs", "{n}% 的程序"),
     "to_zones": Text(" in zone {names}", "（仅限可用区 {names}）"),
@@ -485,6 +485,14 @@ TEXTS = {
     "done_config_refuse": Text(
         "Refuse or withdraw a change of {service}",
         "拒绝或撤回 {service} 的更改",
+    ),
+    "done_config_refused": Text("Refuse a change of {service}", "拒绝 {service} 的更改"),
+    "done_config_withdrawn": Text("Withdraw a change of {service}", "撤回 {service} 的更改"),
+    "done_namespace_approval_on": Text("Turn approval on for {name}", "为 {name} 开启审批"),
+    "done_namespace_approval_off": Text("Turn approval off for {name}", "为 {name} 关闭审批"),
+    "done_namespace_marked": Text("Marked {name} as production", "将 {name} 标记为生产环境"),
+    "done_namespace_unmarked": Text(
+        "Removed the production mark of {name}", "取消 {name} 的生产环境标记"
     ),
     "done_config_decide": Text("Decide on a change of {service}", "决定 {service} 的更改"),
     "done_config_propose": Text("Propose a change of {name}", "申请变更 {name}"),

@@ -53,6 +53,7 @@ class SystemChange(TelemetryBody):
     verdict_text: str = Field(default="", description="with its reason or its figures")
     verdict_text_zh: str = ""
     author: str = ""
+    approved_by: str = Field(default="", description="empty if it needed no approval")
     comment: str = ""
     is_superseded: bool = Field(default=False, description="whether the item has changed again")
     path: str = Field(description="the console's page that shows the change and its way back")

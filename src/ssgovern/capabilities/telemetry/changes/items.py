@@ -161,6 +161,7 @@ def change_of(
         text=f"{name} #{number} {done.en}",
         text_zh=f"{name} #{number} {done.zh}",
         author=version.author,
+        approved_by=version.approved_by,
         comment=version.comment[:_COMMENT_CHARS_MAX],
         is_superseded=number < newest,
         path=f"{page}?version={number}" + (f"&against={replaced}" if replaced else ""),

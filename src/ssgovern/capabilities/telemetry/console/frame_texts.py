@@ -20,6 +20,7 @@ TEXTS = {
     "telemetry_superseded": Text("changed again since", "此后又有变更"),
     "telemetry_marks": Text("Changes marked on the charts ({n})", "图中标出的变更（{n}）"),
     "telemetry_ways_back": Text("All changes, and how to undo them", "全部变更及撤销方法"),
+    "telemetry_to_undo": Text("To undo:", "撤销方法："),
     "telemetry_undo": Text("Undo", "撤销"),
     "telemetry_undo_ask": Text(
         "Undo “{change}”? This does the same as: {command}", "撤销“{change}”？效果等同于：{command}"

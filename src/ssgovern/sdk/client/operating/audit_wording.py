@@ -6,10 +6,25 @@ import re
 from collections.abc import Callable
 
 from ssgovern.bilingual import SEMICOLON, Language, Text
+from ssgovern.wire.audit_meaning import meaning_of
 from ssgovern.wire.pb import native_pb2
 
 LINE = re.compile(r"line (\d+)")
 """The name of a field that is a changed line of an item."""
+_IN_THE_SENTENCE = ("approval", "decision")
+_PASSWORDS = {
+    "a new one": Text("password set to a new one", "已设置新密码"),
+    "none": Text("password removed", "已移除密码"),
+    "imported from Nacos": Text("password imported from Nacos", "已从 Nacos 导入密码"),
+}
+
+
+def shown_changes(entry: native_pb2.AuditEntry) -> list[native_pb2.AuditField]:
+    """Return the fields that add something to the sentence about an entry."""
+    meaning = meaning_of(entry)
+    if meaning.operation == entry.operation:
+        return [*entry.changes]
+    return [] if meaning.is_mark else [e for e in entry.changes if e.name not in _IN_THE_SENTENCE]
 
 
 def changes_in_words(
@@ -20,10 +35,12 @@ def changes_in_words(
 ) -> str:
     """Describe all fields but lines. `label` and `value` may translate their names and values."""
     phrases = []
-    for each in entry.changes:
+    for each in shown_changes(entry):
         if LINE.fullmatch(each.name) or not (each.before or each.after):
             continue
         text = _of_item(each) if entry.operation.startswith("config.") else None
+        if each.name == "password":
+            text = _PASSWORDS.get(each.after)
         name, before, after = (
             label(each.name),
             *(value(each.name, e) for e in (each.before, each.after)),

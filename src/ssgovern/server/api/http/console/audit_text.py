@@ -15,6 +15,7 @@ from ssgovern.server.api.http.console.namespace_labels import with_namespace_lab
 from ssgovern.server.api.http.console.rendering import Renderer
 from ssgovern.server.api.http.console.texts import TEXTS
 from ssgovern.server.api.http.port.routing import Routes
+from ssgovern.wire.audit_meaning import meaning_of
 from ssgovern.wire.pb import native_pb2
 
 _SERVICE = "/{namespace}/{group}/{service}"
@@ -56,8 +57,9 @@ def _readings(entry: native_pb2.AuditEntry) -> Iterator[tuple[str, dict[str, str
     """Yield the words that may have a phrase for an entry, with the values of its placeholders."""
     action, target = entry.action, entry.target
     if entry.operation:
-        area, _, verb = entry.operation.partition(".")
-        yield _phrase(area, verb, entry.subject)
+        operation, subject = meaning_of(entry)
+        area, _, verb = operation.partition(".")
+        yield _phrase(area, verb, subject)
         if area == "access":
             yield verb, {"name": entry.subject}
     if entry.way != "native" and target.startswith("/"):

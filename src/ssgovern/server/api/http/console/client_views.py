@@ -14,7 +14,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import LogPosition
 from ssgovern.sdk.client.operating.access import TokenUses
 from ssgovern.sdk.client.operating.audit import AuditPage
-from ssgovern.sdk.client.operating.audit_wording import LINE, changes_in_words
+from ssgovern.sdk.client.operating.audit_wording import LINE, changes_in_words, shown_changes
 from ssgovern.sdk.client.operating.observed import SessionPage
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.server.api.http.console.audit_text import describe
@@ -139,7 +139,7 @@ def audit(
                     changes_in_words(
                         each, renderer.language, renderer.field, partial(shown_value, renderer)
                     ),
-                    _diff(each.changes),
+                    _diff(shown_changes(each)),
                 ),
             )
             for each in page.entries

@@ -308,6 +308,8 @@
       yes = dialog.querySelector("[value=yes]"),
       warning = byId("ask-warning");
     byId("ask-text").textContent = text;
+    const production = dialog.querySelector("[data-production]");
+    if (production) production.hidden = button.dataset.harmless !== undefined;
     const taking = rows.filter((row) => row.dataset.takes !== undefined).length;
     const left = Number(byId("facts")?.dataset.available) - taking;
     warning.hidden = !(button.dataset.takesOut !== undefined && taking > 0 && left <= 0);
