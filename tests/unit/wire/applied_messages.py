@@ -67,6 +67,7 @@ PARTS: dict[str, Message] = {
     ),
     "subscribers-with-readers": applied_pb2.SubscribersRequest(service=KEY, with_readers=True),
     "subscriber-stated": applied_pb2.ServiceSubscriber(stated_address="10.0.0.7"),
+    "subscriber-instance": applied_pb2.ServiceSubscriber(instance_id="10.0.0.7:80"),
     "hello-stated": native_pb2.HelloRequest(stated_address="10.0.0.7"),
     "update-author": native_pb2.UpdateRequest(audited=True, author="ann"),
     "deregister-lost": native_pb2.DeregisterRequest(author="ann", is_lost=True),

@@ -22,6 +22,7 @@ from itertools import islice
 from typing import NamedTuple, Protocol
 
 from ssgovern import limits
+from ssgovern.core.registry.sessions import shards_of
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.subscriptions import SubscriptionTable, Target
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey, SessionId, shard_of
@@ -577,6 +578,8 @@ class AppliedPositions:
         behind = (each for each in self._audience(key) if each.who.session_id > after)
         found = nsmallest(size + 1, behind, key=lambda each: each.who.session_id)
         rows = [self._row(each, key, now_s) for each in found]
+        for row in rows:
+            row.instance_id = self._instance_of(SessionId(row.session_id))
         relayed = (each for each in self.relay.subscribers_of(key) if each.who.session_id > after)
         first = nsmallest(size + 1, relayed, key=lambda each: each.who.session_id)
         rows += (_relayed_row(each, each.confirmation(key) or UNCONFIRMED, now_s) for each in first)
@@ -593,6 +596,12 @@ class AppliedPositions:
             response.next_after = rows[size - 1].session_id
         response.epoch, response.revision = self._latest(key)
         return response
+
+    def _instance_of(self, session_id: SessionId) -> str:
+        """Return the id of an instance that a session has registered here, or ""."""
+        session = self._registry.sessions.find(session_id)
+        states = map(self._registry.state_at, shards_of(0 if session is None else session.shards))
+        return next((each.id for state in states for each in state.owned.get(session_id, ())), "")
 
     def _latest(self, key: ServiceKey) -> LogPosition:
         """Return the position of a service's last change, or ORIGIN if it is not known."""

@@ -66,7 +66,7 @@ class SubscribersResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., subscribers: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., next_after: _Optional[bytes] = ..., unconfirmed_ports: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ServiceSubscriber(_message.Message):
-    __slots__ = ("session_id", "client_name", "address", "says", "epoch", "revision", "behind_ms", "disconnected", "version", "rejection", "features", "warning", "roles", "port", "stated_address")
+    __slots__ = ("session_id", "client_name", "address", "says", "epoch", "revision", "behind_ms", "disconnected", "version", "rejection", "features", "warning", "roles", "port", "stated_address", "instance_id")
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     CLIENT_NAME_FIELD_NUMBER: _ClassVar[int]
     ADDRESS_FIELD_NUMBER: _ClassVar[int]
@@ -82,6 +82,7 @@ class ServiceSubscriber(_message.Message):
     ROLES_FIELD_NUMBER: _ClassVar[int]
     PORT_FIELD_NUMBER: _ClassVar[int]
     STATED_ADDRESS_FIELD_NUMBER: _ClassVar[int]
+    INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     session_id: bytes
     client_name: str
     address: str
@@ -97,7 +98,8 @@ class ServiceSubscriber(_message.Message):
     roles: str
     port: str
     stated_address: str
-    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., features: _Optional[str] = ..., warning: _Optional[str] = ..., roles: _Optional[str] = ..., port: _Optional[str] = ..., stated_address: _Optional[str] = ...) -> None: ...
+    instance_id: str
+    def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., features: _Optional[str] = ..., warning: _Optional[str] = ..., roles: _Optional[str] = ..., port: _Optional[str] = ..., stated_address: _Optional[str] = ..., instance_id: _Optional[str] = ...) -> None: ...
 
 class AwaitAppliedRequest(_message.Message):
     __slots__ = ("service", "epoch", "revision", "timeout_ms", "nodes")

@@ -190,3 +190,18 @@ def test_reported_features_are_shared_but_not_interned() -> None:
         assert sys.intern(request.features) is not first
 
     simulate(body)
+
+
+def test_two_instances_on_one_host_are_told_apart() -> None:
+    """Each subscriber is listed with the instance that it has registered, if any."""
+
+    async def body(stage: Stage) -> None:
+        async with connect(stage, "a") as a, connect(stage, "b") as b, connect(stage, "c") as c:
+            await a.register("web", host="10.0.0.1", port=1)
+            await b.register("web", host="10.0.0.1", port=2)
+            async with a.subscribe("orders"), b.subscribe("orders"), c.subscribe("orders"):
+                listed = (await c.subscribers("orders")).subscribers
+        found = {each.client_name: each.instance_id for each in listed}
+        assert found == {"a": "10.0.0.1:1", "b": "10.0.0.1:2", "c": ""}
+
+    simulate(body)

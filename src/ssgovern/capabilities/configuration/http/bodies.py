@@ -126,6 +126,9 @@ class ConfigFollower(Body):
     client_name: str
     is_name_guessed: bool = Field(description="it is named after the only program at its address")
     address: str
+    instance_id: str | None = Field(
+        default=None, description="one that it has registered, if known"
+    )
     version: int | None = Field(description="the version in use; null: none, or not reported")
     rejection: str | None = Field(description="why it rejected the newest version, if it did")
     warning: str | None = Field(description="a likely mistake, such as a misspelt key, if any")

@@ -46,6 +46,7 @@ async def followers_of(
                 client_name=each.client_name,
                 is_name_guessed=each.is_name_guessed,
                 address=each.address,
+                instance_id=each.instance_id or None,
                 version=each.version or None,
                 rejection=each.rejection or None,
                 warning=each.warning or None,

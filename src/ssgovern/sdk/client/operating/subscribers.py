@@ -45,6 +45,8 @@ class Subscriber:
     """The address that the client states, which differs from `address` behind a load balancer."""
     is_name_guessed: bool = False
     """Whether the client names no application, and is named after the only one at its address."""
+    instance_id: str = ""
+    """An instance that the client has registered; empty if its node does not know one."""
 
     @property
     def service(self) -> str:
@@ -154,6 +156,7 @@ def subscriber_from_wire(row: applied_pb2.ServiceSubscriber, node_id: int) -> Su
         roles=tuple(row.roles.split()),
         port=row.port,
         stated_address=row.stated_address,
+        instance_id=row.instance_id,
     )
 
 
