@@ -56,7 +56,7 @@ final class DryRun {
     this.bindings = bindings;
   }
 
-  /** Throws UnusableException if a bean cannot have the properties after a change. */
+  /** Throws InvalidConfigurationException if a bean cannot have the properties after a change. */
   void check(EnvironmentDiff change) {
     for (BindingPoints.Prefixed each : bindings.prefixed) {
       if (change.touches(each.prefix)) {
@@ -71,7 +71,7 @@ final class DryRun {
     requireNoNew(faultsOfLevels(change.after), () -> faultsOfLevels(change.before));
   }
 
-  /** Throws UnusableException if a secret cannot be converted for a {@code @Value}. */
+  /** Throws InvalidConfigurationException if a secret cannot be converted for a {@code @Value}. */
   void checkSecrets(Environment environment, Secrets secrets) {
     for (BindingPoints.Injected each : bindings.injected) {
       String text = environment.resolvePlaceholders(each.expression);

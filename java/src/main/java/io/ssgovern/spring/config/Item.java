@@ -57,7 +57,7 @@ final class Item {
     return isSecret ? Json.object("secret", true) : sent;
   }
 
-  /** Returns the active documents, the strongest first. Throws UnusableException. */
+  /** Returns the active documents, the strongest first. Throws InvalidConfigurationException. */
   List<Document> documents(ItemImport wanted, Environment environment) {
     if (!sent.text("problem").isEmpty()) {
       throw new InvalidConfigurationException(wanted + " cannot be read: " + sent.text("problem"));

@@ -233,7 +233,7 @@ public final class ItemLoader
         : null;
   }
 
-  /** Returns the items for a start during an outage. Throws UnusableException. */
+  /** Returns the items for a start during an outage. Throws InvalidConfigurationException. */
   private static Map<ItemImport, Item> withoutNodes(
       Map<ItemImport, Item> unknown, Map<String, Item> cached) {
     Map<ItemImport, Item> items = new LinkedHashMap<>(unknown);
