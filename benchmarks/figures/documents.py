@@ -1,12 +1,11 @@
 """The files of the published figures: the plan, the stored result, and the documents."""
 
 import tomllib
-from itertools import chain
 from pathlib import Path
 from typing import TypedDict, cast, get_args
 
 from benchmarks.figures import tables
-from benchmarks.figures.growth_chart import growth_chart, growth_rows, growth_table
+from benchmarks.figures.growth_table import growth_sentence, growth_table
 
 ROOT = Path(__file__).resolve().parents[2]
 RESULT = Path(__file__).with_name("result.json")
@@ -25,10 +24,11 @@ PLAN = cast("Plan", tomllib.loads(Path(__file__).with_name("rows.toml").read_tex
 def rendered(run: tables.StoredRun) -> dict[Path, str]:
     """Return the text that each document should have. Raises MissingFigureError."""
     groups = PLAN["group"]
-    growth = tables.steps_of(run)["growth"]
+    steps = tables.steps_of(run)
+    growth = steps["growth"] | steps["own-growth"]
     lines = {
-        "README.md": chain(tables.readme_table(groups, run, "en"), growth_rows(growth, "en")),
-        "README.zh-CN.md": chain(tables.readme_table(groups, run, "zh"), growth_rows(growth, "zh")),
+        "README.md": tables.readme_table(groups, run, "en"),
+        "README.zh-CN.md": tables.readme_table(groups, run, "zh"),
         "docs/en/explanation/benchmarks.md": tables.page_table(groups, run, "en"),
         "docs/zh/explanation/benchmarks.md": tables.page_table(groups, run, "zh"),
     }
@@ -40,5 +40,7 @@ def rendered(run: tables.StoredRun) -> dict[Path, str]:
         page = ROOT / "docs" / language / "explanation" / "benchmarks.md"
         table = growth_table(growth, language)
         texts[page] = tables.with_table(texts[page], table, "the table of growth")
-        texts[page.with_name("growth.svg")] = growth_chart(growth, language)
+        readme = ROOT / ("README.md" if language == "en" else "README.zh-CN.md")
+        sentence = growth_sentence(growth, language)
+        texts[readme] = tables.with_table(texts[readme], sentence, "the sentence on growth")
     return texts

@@ -8,7 +8,7 @@ import re
 import pytest
 
 from benchmarks.figures import documents, tables
-from benchmarks.figures.growth_chart import growth_rows
+from benchmarks.figures.growth_table import growth_sentence
 from benchmarks.harness.report import Unit
 
 ROW = tables.Row(step="s", title=".*: rate", peers=["etcd"], en="Writes", zh="写入")
@@ -37,13 +37,13 @@ def test_the_page_shows_every_peer_that_was_measured() -> None:
 def test_the_readme_shows_growth_for_each_kind_of_client() -> None:
     """A cost that rises with more nodes is shown beside one that falls."""
     measured: dict[str, tables.Figures] = {
-        f"{kind}, {size} nodes: {what}": {"ss-govern": (cost, "s")}
-        for size in (3, 6, 12)
-        for kind, cost in (("native", size), ("nacos", 15 - size))
-        for what in ("arrival", "change", "memory")
+        f"{kind}, {size} nodes: change": {"ss-govern": (cost, "s")}
+        for size in (3, 12)
+        for kind, cost in (("native", size), ("starter", 15 - size), ("nacos", 1))
     }
-    native, nacos = (row.split("|")[2] for row in growth_rows(measured, "en"))
-    assert native.count("4.00 ×") == nacos.count("0.25 ×") == 3
+    [sentence] = growth_sentence(measured, "en")
+    assert "needs 25% of the CPU time" in sentence
+    assert "400% to send it to 2,000 SDK clients" in sentence
 
 
 @pytest.mark.parametrize(
