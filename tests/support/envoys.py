@@ -34,7 +34,7 @@ class Served:
         self.loop = loop
         self.server: AdsServer
         self.envoy: EnvoySupervisor | None = None
-        self._loaded: Iterable[ResourceKey] = ()
+        self.loaded: Iterable[ResourceKey] = ()
 
     def run(self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine on the server's loop."""
@@ -50,8 +50,8 @@ class Served:
         return self.run(self.envoy.admin(path, method))
 
     async def replace(self, resources: Resources) -> None:
-        self.server.update({**dict.fromkeys(self._loaded), **resources})
-        self._loaded = resources
+        self.server.update({**dict.fromkeys(self.loaded), **resources})
+        self.loaded = resources
         await self.server.wait_confirmed()
         if rejections := self.server.rejections():
             raise RejectedError("\n".join(f"{key}: {why}" for key, why in rejections.items()))

@@ -27,6 +27,8 @@ from support.waiting import wait_until
 
 from ssgovern.gateway.compiling.compiler import RuleCompiler, grpc_listener
 from ssgovern.gateway.envoy.bootstrap import grpc_bootstrap
+from ssgovern.gateway.xds import server
+from ssgovern.gateway.xds.resources import ResourceKind, keyed
 from ssgovern.model import Instance
 from ssgovern.sdk.hooks.rpc.statuses import code_of
 from ssgovern.sdk.rules.language.model import NO_RULES, RuleSet
@@ -204,3 +206,19 @@ def test_a_failing_instance_is_ejected_by_ratio(dial: Dial, callees: list[RpcCal
     call = dial(rules, [instance_of(each) for each in callees[:2]])
     wait_until(lambda: call() == "INTERNAL")
     wait_until(lambda: {call() for _ in range(30)} == {"b"})
+
+
+def test_a_client_s_answer_alone_confirms_nothing(
+    served: Served, dial: Dial, callees: list[RpcCallee], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The first call after gRPC's answer could still reach an instance that had been drained."""
+    call = dial(NO_RULES, [instance_of(callees[0])])
+    assert call() == "a"
+    [name] = [key.name for key in served.loaded if key.kind is ResourceKind.LISTENER]
+    moved = RuleCompiler(PROGRAM).service(name, NO_RULES, [instance_of(callees[1])])
+    monkeypatch.setattr(server, "GRPC_APPLYING_S", 3600.0)
+    served.loop.call_soon_threadsafe(
+        served.server.update, keyed(endpoints=moved.endpoints.values())
+    )
+    assert shares(call, "b") == {"b": 200}
+    assert served.server.confirmed < served.server.generation

@@ -32,6 +32,12 @@ _REQUEST = "envoy.service.discovery.v3.DiscoveryRequest"
 _RESPONSE = "envoy.service.discovery.v3.DiscoveryResponse"
 _KINDS = {TYPE_PREFIX + kind: kind for kind in ResourceKind}
 _REQUEST_BYTES_MAX = 64 << 20
+GRPC_APPLYING_S = 0.1
+"""How long after its answer a gRPC client counts as having applied a push.
+
+gRPC answers once it has parsed the resources, and another thread then replaces its balancer.
+Calls that begin in between still follow the old resources, and nothing tells when that ends.
+"""
 
 
 class _Stream:
@@ -158,6 +164,7 @@ class AdsServer:
         while not self.generation:
             self._progress.clear()
             await self._progress.wait()
+        loop = asyncio.get_running_loop()
         stream = _Stream(PushOrder(self._catalogue, is_envoy=self._is_envoy))
         self._streams.append(stream)
         reading = asyncio.create_task(self._read(stream, requests))
@@ -168,10 +175,11 @@ class AdsServer:
                     async with asyncio.timeout_at(stream.order.wake_s):
                         await stream.wake.wait()
                 stream.wake.clear()
-                pushes = stream.order.pushes(asyncio.get_running_loop().time())
-                if stream.order.is_settled:
-                    stream.confirmed = self.generation
-                    self._note_progress()
+                pushes = stream.order.pushes(loop.time())
+                if stream.order.is_settled and self._is_envoy:
+                    self._confirm(stream, self.generation)
+                elif stream.order.is_settled:
+                    loop.call_later(GRPC_APPLYING_S, self._confirm, stream, self.generation)
                 for push in pushes:
                     if self._is_envoy and push.kind is ResourceKind.CLUSTER:
                         self._record_clusters(push.resources)
@@ -180,6 +188,11 @@ class AdsServer:
             self._streams.remove(stream)
             self._note_progress()
             await cancelled(reading)
+
+    def _confirm(self, stream: _Stream, generation: int) -> None:
+        if stream in self._streams:
+            stream.confirmed = max(stream.confirmed, generation)
+            self._note_progress()
 
     async def _read(self, stream: _Stream, requests: AsyncIterator[bytes]) -> None:
         is_first = True
