@@ -2,15 +2,36 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 import sys
 from pathlib import Path
 
+import psutil
+
 from support.forked import ForkedCommand
 from support.ports import free_port
+from support.waiting import wait_until
 
 EXIT_S_MAX = 60.0
+
+
+def pause(pid: int) -> None:
+    """Stop a process, and return once all its threads stand still.
+
+    SIGSTOP goes to one thread, and the others run on until that one gets a core.
+    """
+    os.kill(pid, signal.SIGSTOP)
+    threads = psutil.Process(pid).threads if sys.platform == "linux" else list
+    wait_until(lambda: not any(_runs(each.id) for each in threads()))
+
+
+def _runs(thread_id: int) -> bool:
+    try:
+        return psutil.Process(thread_id).status() != psutil.STATUS_STOPPED
+    except psutil.NoSuchProcess:
+        return False
 
 
 class NodeProcess:

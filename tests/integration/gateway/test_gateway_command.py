@@ -16,6 +16,7 @@ import pytest
 from support.callees import HttpCallee
 from support.forked import run_forked
 from support.ports import free_port
+from support.processes import pause
 from support.proxies import Command, Site, Traffic, get, running_site
 from support.waiting import wait_until
 
@@ -98,7 +99,7 @@ def test_nothing_is_acknowledged_before_envoy_has_it(site: Site, stack: ExitStac
     site.apply(entry("patient", "cart"), route("cart", "v1"))
     gateway = start_gateway(site, "patient", port := free_port()).says("serves")
     assert get(port) == (200, "v1")
-    os.kill(gateway.envoy_pid, signal.SIGSTOP)
+    pause(gateway.envoy_pid)
     try:
         assert "gateway" in site.apply(route("cart", "v2"), options="--wait 1", code=1)
         drain = f"drain cart 127.0.0.1:{first.port}"

@@ -10,6 +10,7 @@ from collections.abc import Iterator
 
 import pytest
 from support.clusters import Cluster, is_whole, until_status
+from support.processes import pause
 
 import ssgovern
 
@@ -49,7 +50,7 @@ def test_drain_names_a_paused_subscriber(three: Cluster, watcher: subprocess.Pop
             registration = await registry.register("orders", host="10.0.0.1", port=1)
             follower = await until_follows(registry)
 
-            watcher.send_signal(signal.SIGSTOP)
+            pause(watcher.pid)
             drained = await registry.drain("orders", "10.0.0.1:1", any_owner=True, timeout=3.0)
             assert drained.drained is not None
             assert not drained.complete

@@ -28,6 +28,7 @@ from kazoo.client import KazooClient
 from support.callees import HttpCallee, RpcCallee
 from support.nacos_clients import connected
 from support.ports import free_port
+from support.processes import pause
 
 import ssgovern
 from ssgovern.sdk.calls.governor import governor_of
@@ -328,7 +329,7 @@ class _RealCaller(Program):
 
     @contextmanager
     def refusing_instances(self) -> Any:
-        os.kill(self.pid, signal.SIGSTOP)
+        pause(self.pid)
         try:
             yield
         finally:
