@@ -33,6 +33,7 @@ from ssgovern.sdk.rules.language.model import (
     RuleSet,
 )
 from ssgovern.sdk.rules.language.parsing import ReadDocument, read_canonical
+from ssgovern.transport.signal import Signal
 
 _logger = logging.getLogger("ssgovern.rules")
 
@@ -81,7 +82,7 @@ class RuleFeed:
         A replacement for this callback must make sure that `apply` is called eventually.
         """
         self.has_unapplied = False
-        self.has_arrived = asyncio.Event()
+        self.has_arrived = Signal()
         """Set once `rules` holds what a node or the disk supplied, not a stand-in for it."""
         self._features = " ".join(REPORTED_BY_SDK if features is None else features)
         self._rejection: str | None = ""
@@ -96,7 +97,7 @@ class RuleFeed:
         self._warning_of = warning_of
         self._followers: dict[str, ItemFollower] = {}
         """The open followers, by the service whose documents they follow."""
-        self._tried = {each: asyncio.Event() for each in (service.service, EVERY_SERVICE)}
+        self._tried = {each: Signal() for each in (service.service, EVERY_SERVICE)}
         self._read: dict[str, ReadDocument] = {}
         self.is_started = False
         self._tasks: list[asyncio.Task[None]] = []

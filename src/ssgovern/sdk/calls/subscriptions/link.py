@@ -19,6 +19,7 @@ from ssgovern.errors import ClosedError
 from ssgovern.sdk.blocking import registry as blocking
 from ssgovern.sdk.client.following.cache_directory import default_cache_dir
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.transport.signal import Signal
 
 _logger = logging.getLogger("ssgovern.calls")
 
@@ -37,7 +38,7 @@ class RegistryLink:
         self._opened: tuple[Registry, asyncio.AbstractEventLoop] | None = None
         self._opening: asyncio.Task[None] | None = None
         self._is_inherited = self._is_left = False
-        self.unanswered: tuple[asyncio.Event, float] | None = None
+        self.unanswered: tuple[Signal, float] | None = None
         """The last lookup of a service that timed out, if any, as a pair.
 
         The first element is an event that is set if the answer still arrives. The second is the

@@ -21,6 +21,7 @@ from ssgovern.model.topics import UNVERSIONED, Usage
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watches import Watches
+from ssgovern.transport.signal import Signal
 
 _logger = logging.getLogger("ssgovern.calls")
 
@@ -44,7 +45,7 @@ class RulePairing:
         The callback `feed.on_rules` must set the rules and call `pass_list` without releasing its
         lock in between.
         """
-        self.has_passed = asyncio.Event()
+        self.has_passed = Signal()
         """Set once an instance list has taken effect in full, with nothing held back."""
         self._watches = watches
         self._view = view

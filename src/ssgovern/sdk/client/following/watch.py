@@ -7,7 +7,6 @@ its shards has a current feed.
 
 from __future__ import annotations
 
-import asyncio
 from dataclasses import dataclass
 from typing import Any, Generic, Protocol, TypeAlias
 
@@ -25,6 +24,7 @@ from ssgovern.model import (
 from ssgovern.sdk.client.following.applied import Applied
 from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.values import Change, D
+from ssgovern.transport.signal import Signal
 
 Target: TypeAlias = ServiceKey | Pattern
 
@@ -87,7 +87,7 @@ class Watch(Generic[D]):
         self.error: SsGovernError | None = None
         self.was_whole = False
         """For a pattern: whether all its services were ever loaded, from nodes or the cache."""
-        self.settled = asyncio.Event()
+        self.settled = Signal()
         """Set while the watch is current, and permanently once it has failed."""
 
     def __repr__(self) -> str:

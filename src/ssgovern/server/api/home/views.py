@@ -6,6 +6,7 @@ lagging nodes, gaps and epochs decide what both get.
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -38,8 +39,9 @@ class RelayedView(TopicView[D]):
         self._received = {document.id: each for document, each in pairs}, service_revision
         return documents
 
+    @abstractmethod
     def _decode(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[D]:
-        raise NotImplementedError
+        """Decode the documents as the view of this kind of topic does."""
 
     def on_snapshot(self, position: LogPosition, documents: Iterable[D]) -> Change[D] | None:
         """Replace the list and return the difference. An older snapshot is ignored."""
