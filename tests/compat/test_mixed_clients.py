@@ -7,6 +7,8 @@ from __future__ import annotations
 
 import json
 import os
+import subprocess
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -153,3 +155,23 @@ def test_a_provider_is_in_the_lane_of_its_http_port(company: Company) -> None:
         wait_until(lambda kind=kind: company.share("v1", kind, "dubbo", 20), seconds=START_S)
     company.spring.site.apply("{kind: lane, name: gray}")
     company.check("dev", 0, _FOLLOWING)
+
+
+_PYTHON_CALLER = """
+import ssgovern.httpx
+with ssgovern.httpx.blocking_client() as http:
+    print(*{http.get("http://stock/name").text for _ in range(40)})
+"""
+
+
+def test_python_and_the_gateway_call_only_the_http_port(company: Company) -> None:
+    """Regression: they also sent HTTP calls to the Dubbo port in the same group."""
+    site = company.spring.site
+    company.start("stock", "nacos", "v1")
+    company.check("v1", 1, company.all)
+    site.apply("{kind: entry, service: edge, rules: [{forward: stock}]}", options="")
+    port = free_port()
+    site.start("gateway", "--service", "edge", "--port", port, "--concurrency", 1).says("serves")
+    assert {get(port, "/name") for _ in range(40)} == {(200, "v1")}
+    called = [sys.executable, "-c", _PYTHON_CALLER]
+    assert subprocess.check_output(called, env=site.env, text=True, timeout=START_S) == "v1\n"

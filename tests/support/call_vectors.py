@@ -188,7 +188,7 @@ def _expected(core: Ruled, case: dict[str, Any]) -> dict[str, Any]:
     headers = {name: value for name, value in call.headers() if name in _OWN_HEADERS}
     call.answered(200)
     call.end()
-    pool = core.target.select(facts.lane, call._destination, call._plan, call._ejection, 0.0).pool
+    pool = core.target.select(facts, call._destination, call._plan, call._ejection, 0.0).pool
     eligible = set()
     for step in range(200):
         core.runtime.rng.value = step / 200

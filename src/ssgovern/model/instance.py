@@ -158,6 +158,26 @@ def is_of_dubbo(metadata: Mapping[str, str]) -> bool:
     return any(key.startswith("dubbo.") for key in metadata)
 
 
+def for_http(instances: Sequence[Instance]) -> Sequence[Instance]:
+    """Leave out Dubbo's ports, which Dubbo 3 registers under the application's name too.
+
+    A service that has only those keeps them: its caller has chosen it, and Triple can serve HTTP.
+    """
+    return [each for each in instances if _serves_http(each)] or instances
+
+
+def _serves_http(instance: Instance) -> bool:
+    """The starter's `Target.Instance.servesHttp` decides in the same way."""
+    metadata = instance.metadata
+    return (
+        not any(key.startswith("dubbo.metadata") for key in metadata)
+        # Spring Cloud Alibaba 2.2 describes Dubbo in the metadata of the HTTP instance.
+        or metadata.get("preserved.register.source") == "SPRING_CLOUD"
+        or f'{instance.port},"protocol":"rest"' in metadata.get("dubbo.endpoints", "")
+        or metadata.get("ssg-http") == "true"
+    )
+
+
 def dubbo_ports(port: int, metadata: Mapping[str, str]) -> list[int]:
     """Return the ports of all protocols of a Dubbo application's instance."""
     ports: list[object] = [port]

@@ -49,6 +49,7 @@ from ssgovern.gateway.compiling.model import (
 from ssgovern.gateway.compiling.proxyless import fault_filter, grpc_listener, grpc_routes
 from ssgovern.gateway.compiling.routes import EnvoyRoutes, RouteList, entrances_at
 from ssgovern.model import Instance
+from ssgovern.model.instance import for_http
 from ssgovern.sdk.calls.context import CallerIdentity, write_labels
 from ssgovern.sdk.calls.plans import labels_read_by_callee
 from ssgovern.sdk.rules.enforcers.reports import gaps_of
@@ -97,7 +98,10 @@ class RuleCompiler:
             calls=self._obeyed(rules.calls),
             breakers=self._obeyed(rules.breakers),
         )
-        rules, faults = (rules, []) if self.proxy.kind == "grpc" else with_few_headers(rules)
+        faults: Sequence[str] = ()
+        if self.proxy.kind != "grpc":
+            instances = for_http(instances)
+            rules, faults = with_few_headers(rules)
         compiled = self._fitted(name, rules, instances)
         return replace(compiled, faults=(*faults, *compiled.faults))
 

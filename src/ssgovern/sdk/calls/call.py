@@ -108,13 +108,20 @@ class CalledService(Protocol):
     calls: list[CallPlan]
     default_call: CallPlan
     sent_labels: tuple[str, ...]
-    lanes: LaneMap
     retries: SlidingCount
     plain_statuses: frozenset[int]
-    selections: dict[tuple[str, Destination, CallPlan, BreakerGroup], Selection]
+    selections: dict[tuple[str, bool, Destination, CallPlan, BreakerGroup], Selection]
+
+    def lanes_for(self, facts: GovernedFacts) -> LaneMap:
+        """Return the instances that speak a call's protocol."""
 
     def select(
-        self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
+        self,
+        facts: GovernedFacts,
+        destination: Destination,
+        plan: CallPlan,
+        group: BreakerGroup,
+        now_s: float,
     ) -> Selection:
         """Return the instances from which calls with this lane and destination may choose."""
 
@@ -369,9 +376,10 @@ class GovernedCall(LimitedRequest):
         if now_s >= retries.slice_ends_s:
             retries.advance(now_s)
         retries.calls += 1
-        selection = target.selections.get((facts.lane, self._destination, self._plan, group))
+        key = facts.lane, not facts.rpc, self._destination, self._plan, group
+        selection = target.selections.get(key)
         if selection is None or now_s >= selection.fresh_until_s:
-            selection = target.select(facts.lane, self._destination, self._plan, group, now_s)
+            selection = target.select(facts, self._destination, self._plan, group, now_s)
         if now_s < group.next_probe_s or not self._maybe_probe(selection, now_s):
             if isinstance(selection.pool, CallRefusal):
                 self._refuse(self._without_instance(selection.pool))
@@ -460,9 +468,7 @@ class GovernedCall(LimitedRequest):
         assert route.rule.mirror is not None, "the destination comes from the rule's mirror"
         if self._replayable and self._runtime.rng.random() < route.rule.mirror.share:
             facts = self._facts
-            pool = self._target.select(
-                facts.lane, destination, self._plan, self._ejection, now_s
-            ).pool
+            pool = self._target.select(facts, destination, self._plan, self._ejection, now_s).pool
             if not isinstance(pool, CallRefusal):
                 self.mirror = pool.pick(facts)
 
@@ -751,7 +757,7 @@ class GovernedCall(LimitedRequest):
         target, group = self._target, self._ejection
         if self.upstream.instance.healthy and not (group.rule.fallback or group.rule.answer):
             return
-        pool = target.select(self._facts.lane, self._destination, self._plan, group, now_s).pool
+        pool = target.select(self._facts, self._destination, self._plan, group, now_s).pool
         for each in () if isinstance(pool, CallRefusal) else pool.upstreams:
             circuit = group.circuits.get(each.id)
             is_failing = each is self.upstream or (circuit is not None and circuit.is_failing)
@@ -867,12 +873,13 @@ class GovernedCall(LimitedRequest):
             self._destination = (
                 ANYWHERE if route is None else route.only or route.side(self._facts, random)
             )
-        pool = target.select(lane, self._destination, self._plan, group, now_s).pool
+        pool = target.select(self._facts, self._destination, self._plan, group, now_s).pool
         if isinstance(pool, CallRefusal):
             return pool
         others = [each for each in pool.upstreams if each.id not in tried]
         if not others and self._error:
-            wider = target.lanes.candidates(lane, self._destination, {*tried, *group.opened})
+            lanes = target.lanes_for(self._facts)
+            wider = lanes.candidates(lane, self._destination, {*tried, *group.opened})
             if not isinstance(wider, CallRefusal):
                 others = [each for each in wider if each.id not in tried]
                 target.maybe_warn_of_lanes(lane, self._destination, others, now_s)

@@ -19,6 +19,7 @@ from typing import Protocol
 from weakref import WeakValueDictionary
 
 from ssgovern.model import Instance
+from ssgovern.model.instance import for_http
 from ssgovern.sdk.calls import plans
 from ssgovern.sdk.calls.call import GovernedCall
 from ssgovern.sdk.calls.circuit_breakers import BreakerGroup, Circuit, SlidingCount
@@ -55,6 +56,7 @@ class CallTarget:
     __slots__ = (
         "__weakref__",
         "_has_list",
+        "_http_lanes",
         "_is_listed",
         "_published",
         "_shared",
@@ -111,7 +113,7 @@ class CallTarget:
         self.retries = SlidingCount(RETRY_WINDOW_S)
         self.limits: tuple[plans.LimitPlan, ...] = ()
         self.breakers: dict[tuple[str, str], BreakerGroup] = {}
-        self.selections: dict[tuple[str, Destination, CallPlan, BreakerGroup], Selection] = {}
+        self.selections: dict[tuple[str, bool, Destination, CallPlan, BreakerGroup], Selection] = {}
         self._warned_s = -inf
         self._has_list = self._is_listed = False
         self.set_rules(NO_RULES)
@@ -262,7 +264,12 @@ class CallTarget:
         *self.ejections, self.default_ejection = instance
 
     def _on_changed(self) -> None:
-        self.lanes = LaneMap(self.name, self.upstreams.values(), self.rules.lanes)
+        self.lanes = self._http_lanes = LaneMap(
+            self.name, self.upstreams.values(), self.rules.lanes
+        )
+        if not self.is_outside and len(web := for_http(self.instances)) < len(self.instances):
+            upstreams = (self.upstreams[each.id] for each in web)
+            self._http_lanes = LaneMap(self.name, upstreams, self.rules.lanes)
         available = [instance.id for instance in self.instances if instance.available]
         for group in (*self.ejections, self.default_ejection):
             group.keep_only(available, self.runtime.clock())
@@ -303,18 +310,28 @@ class CallTarget:
     # --- for calls, under the lock ---------------------------------------------------------
 
     def select(
-        self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
+        self,
+        facts: GovernedFacts,
+        destination: Destination,
+        plan: CallPlan,
+        group: BreakerGroup,
+        now_s: float,
     ) -> Selection:
         """Return the instances for one kind of call, from the cache if possible."""
         # Lane names come from request headers and are unbounded, so all unknown lanes share one
         # cache entry.
-        key = (lane if lane and lane in self.lanes.members else "", destination, plan, group)
+        lane = facts.lane if facts.lane in self.lanes.members else ""
+        key = lane, not facts.rpc, destination, plan, group
         selection = self.selections.get(key)
         if selection is None or now_s >= selection.fresh_until_s:
             if len(self.selections) >= _SELECTIONS_MAX:
                 self.selections.clear()
-            selection = self.selections[key] = self._build(lane, destination, plan, group, now_s)
+            selection = self.selections[key] = self._build(facts, destination, plan, group, now_s)
         return selection
+
+    def lanes_for(self, facts: GovernedFacts) -> LaneMap:
+        """Return the instances that speak a call's protocol. gRPC can call Dubbo's Triple port."""
+        return self.lanes if facts.rpc else self._http_lanes
 
     def maybe_warn_of_lanes(
         self, lane: str, destination: Destination, chosen: Sequence[Upstream], now_s: float
@@ -350,10 +367,16 @@ class CallTarget:
         )
 
     def _build(
-        self, lane: str, destination: Destination, plan: CallPlan, group: BreakerGroup, now_s: float
+        self,
+        facts: GovernedFacts,
+        destination: Destination,
+        plan: CallPlan,
+        group: BreakerGroup,
+        now_s: float,
     ) -> Selection:
-        found = self.lanes.candidates(lane, destination, group.opened)
-        wanted = self.lanes.candidates(lane, destination, ()) if group.opened else []
+        lane, lanes = facts.lane, self.lanes_for(facts)
+        found = lanes.candidates(lane, destination, group.opened)
+        wanted = lanes.candidates(lane, destination, ()) if group.opened else []
         ejected = [u for u in wanted if u.id in group.opened] if isinstance(wanted, list) else []
         owner_of = None
         if ejected and isinstance(wanted, list) and plan.balance.by == "hash":

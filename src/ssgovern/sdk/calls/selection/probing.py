@@ -10,6 +10,7 @@ import threading
 from ssl import SSLContext
 from urllib.parse import quote
 
+from ssgovern.model.instance import for_http
 from ssgovern.sdk.calls.circuit_breakers import Circuit
 from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.calls.target import CallTarget
@@ -60,7 +61,8 @@ async def probe_until_closed(target: CallTarget, circuit: Circuit) -> None:
 def _probed(target: CallTarget, circuit: Circuit) -> Upstream | None:
     if circuit.group.rule.level == "instance":
         return target.upstreams.get(circuit.key)
-    available = [each for each in target.upstreams.values() if each.instance.available]
+    web = for_http([each.instance for each in target.upstreams.values()])
+    available = [target.upstreams[each.id] for each in web if each.available]
     return target.runtime.rng.choice(available) if available else None
 
 

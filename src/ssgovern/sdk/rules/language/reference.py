@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from ipaddress import ip_network
 from typing import TypeVar
 
-from ssgovern.model.instance import Instance
+from ssgovern.model.instance import Instance, for_http
 from ssgovern.sdk.rules.language import matching
 from ssgovern.sdk.rules.language.model import (
     BreakerRule,
@@ -148,7 +148,8 @@ def decide(
         request = replace(request, lane=entered.name)
     at_callee, _ = _enter(rules, request, service)
     received = request if at_callee is None else replace(request, lane=at_callee.name)
-    scope, in_scope = _scope(rules, request.lane, instances)
+    speaking = instances if request.rpc else for_http(instances)
+    scope, in_scope = _scope(rules, request.lane, speaking)
     route = _first(rules.routes, request)
     breakers = {
         level: _first([each for each in rules.breakers if each.level == level], request)
