@@ -286,6 +286,28 @@ def test_cors_is_answered_before_authentication(gateway: Gateway) -> None:
     assert gateway.received == []
 
 
+def test_a_page_can_read_every_refusal_and_preflights_are_free(gateway: Gateway) -> None:
+    """That holds for the gateway's own limits, and for the limits and switches of a service."""
+    gateway.load(f"""{HEAD}
+- {{forward: orders, cors: {{origins: "https://a.test"}}}}
+---
+{{kind: switch, service: orders, rules: [{{name: s, on: true, match: {{path: /off}}}},
+  {{name: t, on: true, match: {{path: /said}}, answer: {{status: 418, body: later}}}}]}}
+---
+{{kind: limit, service: orders, rules: [{{at: gateway, match: {{path: /some}}, rate: 1/d}}]}}
+---
+{{kind: limit, service: gateway, rules: [{{match: {{path: /own}}, rate: 1/d}}]}}
+""")
+    page = {"origin": "https://a.test"}
+    preflight = page | {"access-control-request-method": "GET"}
+    for path, status in {"/off": 503, "/said": 418, "/some": 429, "/own": 429}.items():
+        assert [gateway.status(path, preflight, "OPTIONS") for _ in range(3)] == [200] * 3
+        assert gateway.status(path) == (200 if status == 429 else status)
+        replies = [gateway.call(path, each) for each in (page, {"origin": "https://b.test"})]
+        allowed = [(each.status, each.headers["access-control-allow-origin"]) for each in replies]
+        assert allowed == [(status, "https://a.test"), (status, None)]
+
+
 def test_cors_varies_by_origin_and_alone_decides_on_credentials(gateway: Gateway) -> None:
     """A service's own header cannot let every site send cookies."""
     gateway.load(f"""{HEAD}

@@ -102,8 +102,13 @@ class Admission(LimitedRequest):
     __slots__ = ("_guard", "_is_ended", "_started_s", "context", "has_other_span")
 
     def __init__(
-        self, guard: ServiceGuard, facts: GovernedFacts, carried: Mapping[str, str]
+        self,
+        guard: ServiceGuard,
+        facts: GovernedFacts,
+        carried: Mapping[str, str],
+        is_free: bool = False,
     ) -> None:
+        """No limit applies to a request that `is_free`."""
         self._guard = guard
         self._runtime = runtime = guard.runtime
         self._facts = facts
@@ -130,7 +135,7 @@ class Admission(LimitedRequest):
         if guard.entrances and not context.lane:
             facts.lane = context.lane = lane_entered(guard.entrances, guard.name, facts, rng.random)
 
-        if guard.limits:
+        if guard.limits and not is_free:
             self._deadline_s = context.deadline[0] if context.deadline else inf
             lock = runtime.lock
             try:

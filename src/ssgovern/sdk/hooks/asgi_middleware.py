@@ -20,6 +20,7 @@ from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.limiters.limited_request import GovernedFacts
 from ssgovern.sdk.calls.limiters.waiting import wait
 from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.hooks import cors
 from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.facts import LazyFacts, raw_header
 from ssgovern.sdk.hooks.forwarded import TrustedProxies
@@ -140,6 +141,7 @@ def admit_request(
     request: GovernedFacts,
     headers: Iterable[tuple[bytes, bytes]],
     claims: ClaimPolicy,
+    is_free: bool = False,
 ) -> Admission:
     """Read the caller's context from a request's ASGI headers, and ask the guard to admit it."""
     carried: dict[str, str] = {}
@@ -149,7 +151,7 @@ def admit_request(
             carried[name] = f"{carried[name]},{value}" if name in carried else value
     if carried and (claims.is_edge or "ssg-caller" not in carried):
         carried = claims.believed(carried)
-    return Admission(guard, request, carried)
+    return Admission(guard, request, carried, is_free)
 
 
 async def serve(
@@ -164,7 +166,8 @@ async def serve(
         request = _AsgiRequest(scope, send, served.proxies)
     headers = scope.get("headers", ())
     guard = await served.governor.load_guard(served.name, group=served.group)
-    request.admission = admission = admit_request(guard, request, headers, served.claims)
+    is_free = request.method == "OPTIONS" and cors.is_free(app, request)
+    request.admission = admission = admit_request(guard, request, headers, served.claims, is_free)
     admission.has_other_span = served.has_other_spans
     token = CURRENT.set(admission.context)
     try:
@@ -173,7 +176,7 @@ async def serve(
         if admission.refusal is None:
             await app(scope, receive, request.send)
         else:
-            await _refuse(admission.refusal, scope, receive, request.send)
+            await _refuse(admission.refusal, app, request, scope, receive)
     except Exception as error:
         note_raised(error)
         request.end(request.status if type(error).__name__ in _DISCONNECTS else 500)
@@ -185,8 +188,10 @@ async def serve(
         CURRENT.reset(token)
 
 
-async def _refuse(refusal: CallRefusal, scope: Scope, receive: Receive, send: Send) -> None:
-    answer = refusal.answer
+async def _refuse(
+    refusal: CallRefusal, app: Application, request: _AsgiRequest, scope: Scope, receive: Receive
+) -> None:
+    answer, send = refusal.answer, request.send
     assert answer is not None, "a callee's refusal always has an answer"
     prefix = "http"
     if scope["type"] == "websocket":
@@ -195,7 +200,10 @@ async def _refuse(refusal: CallRefusal, scope: Scope, receive: Receive, send: Se
             await send({"type": "websocket.close"})
             return
         prefix = "websocket.http"
-    headers = [(name.encode(), value.encode()) for name, value in answer.headers]
+    granted = await cors.of_asgi_refusal(app, request, scope) if prefix == "http" else []
+    headers = [
+        (name.encode(), value.encode()) for name, value in cors.joined(answer.headers, granted)
+    ]
     headers.append((b"content-length", b"%d" % len(answer.body)))
     await send({"type": f"{prefix}.response.start", "status": answer.status, "headers": headers})
     await send({"type": f"{prefix}.response.body", "body": answer.body})

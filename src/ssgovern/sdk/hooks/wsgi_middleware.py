@@ -17,6 +17,7 @@ from ssgovern.sdk.calls.context import CARRIED, CURRENT, opentelemetry_parent
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.limiters.waiting import wait_blocking
 from ssgovern.sdk.calls.refusal import CallRefusal
+from ssgovern.sdk.hooks import cors
 from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.facts import LazyFacts, header_text
 from ssgovern.sdk.hooks.forwarded import TrustedProxies
@@ -127,7 +128,8 @@ def serve(
     carried = {name: environ[variable] for name, variable in _CARRIED if variable in environ}
     if carried and claims is not None and (claims.is_edge or "ssg-caller" not in carried):
         carried = claims.believed(carried)
-    request.admission = admission = guard.admit(request, carried)
+    is_free = request.method == "OPTIONS" and cors.is_free(app, request, environ)
+    request.admission = admission = Admission(guard, request, carried, is_free)
     admission.has_other_span = has_other_span
     token = CURRENT.set(admission.context)
     try:
@@ -136,7 +138,7 @@ def serve(
         if admission.refusal is None:
             body = app(environ, request.start_response)
         else:
-            body = _refuse(admission.refusal, request)
+            body = _refuse(admission.refusal, request, cors.of_wsgi_refusal(app, request, environ))
     except BaseException:
         request.end(500)
         raise
@@ -150,13 +152,13 @@ def serve(
     return _WsgiBody(request, body)
 
 
-def _refuse(refusal: CallRefusal, request: _WsgiRequest) -> list[bytes]:
+def _refuse(refusal: CallRefusal, request: _WsgiRequest, granted: cors.Headers) -> list[bytes]:
     answer = refusal.answer
     assert answer is not None, "a callee's refusal always has an answer"
     headers = [(name, value.encode().decode("latin-1")) for name, value in answer.headers]
     request.start_response(
         f"{answer.status} {http.client.responses.get(answer.status, 'Refused')}",
-        [*headers, ("content-length", str(len(answer.body)))],
+        [*cors.joined(headers, granted), ("content-length", str(len(answer.body)))],
     )
     return [answer.body]
 

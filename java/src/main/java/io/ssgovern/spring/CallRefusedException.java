@@ -1,6 +1,9 @@
 package io.ssgovern.spring;
 
-/** A rule has refused the call of a {@link Guarded} method, which has therefore not run. */
+/**
+ * A rule has refused the call of a {@link Guarded} method, which has therefore not run. With {@code
+ * ssgovern.refusals=throw}, exception handlers also receive it for a refused HTTP request.
+ */
 public final class CallRefusedException extends RuntimeException {
   private static final long serialVersionUID = 1;
 
@@ -14,9 +17,14 @@ public final class CallRefusedException extends RuntimeException {
     this.rule = rule;
   }
 
-  /** Returns switch, limit, breaker or fault. */
+  /** Returns switch, limit, breaker, fault or deadline. */
   public String kind() {
     return kind;
+  }
+
+  /** Returns the usual HTTP status: 429 for a limit, 504 for a deadline, and otherwise 503. */
+  public int status() {
+    return "limit".equals(kind) ? 429 : "deadline".equals(kind) ? 504 : 503;
   }
 
   /** Returns the id of the rule, such as {@code mysql.limit#pool}. */

@@ -18,6 +18,14 @@ public final class SsGovernProperties {
     FULL
   }
 
+  /** Who answers an HTTP request that a rule without an answer has refused. */
+  public enum Refusals {
+    /** The starter, with a status and no body. */
+    ANSWER,
+    /** The application's exception handlers, which receive a CallRefusedException. */
+    THROW
+  }
+
   /** Whether the starter is on. */
   private final boolean enabled;
 
@@ -96,6 +104,9 @@ public final class SsGovernProperties {
   /** With full, the starter also enforces limits and breakers, and turns its other parts on. */
   private final Mode mode;
 
+  /** With throw, the application's exception handlers answer refused requests. */
+  private final Refusals refusals;
+
   /** Called by Spring's Binder. */
   public SsGovernProperties(
       @DefaultValue("true") boolean enabled,
@@ -122,7 +133,8 @@ public final class SsGovernProperties {
       @DefaultValue("false") boolean autoSetup,
       Integer nacosPort,
       @DefaultValue("8858") int sentinelPort,
-      @DefaultValue("basic") Mode mode) {
+      @DefaultValue("basic") Mode mode,
+      @DefaultValue("answer") Refusals refusals) {
     this.enabled = enabled;
     this.server = server;
     this.token = token;
@@ -149,6 +161,7 @@ public final class SsGovernProperties {
     this.nacosPort = nacosPort;
     this.sentinelPort = sentinelPort;
     this.mode = mode;
+    this.refusals = refusals;
   }
 
   public boolean enabled() {
@@ -229,6 +242,10 @@ public final class SsGovernProperties {
 
   public Mode mode() {
     return mode;
+  }
+
+  public Refusals refusals() {
+    return refusals;
   }
 
   public String tlsCa() {

@@ -206,8 +206,10 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
       return new Endpoint(service, next, attempts.headers(), this::noteClient);
     }
     Refusal refusal = attempts.refusal();
-    if (refusal.leavesNoAnswer()
-        || "switch".equals(refusal.kind) && !fallbacks.has(refusal.fallback)) {
+    // A gateway's exception handlers may want to answer.
+    boolean isForHook =
+        fallbacks.has(refusal.fallback) || attempts.isOfGateway() && !refusal.hasOwnAnswer();
+    if (refusal.leavesNoAnswer() || "switch".equals(refusal.kind) && !isForHook) {
       return refuse(refusal);
     }
     throw new RefusedException(refusal.describe(service));

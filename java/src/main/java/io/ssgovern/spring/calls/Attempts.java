@@ -135,6 +135,10 @@ public final class Attempts {
     return why == null || why.leavesNoAnswer() ? null : answers.apply(why, request());
   }
 
+  public synchronized boolean isOfGateway() {
+    return userIp != null;
+  }
+
   /** Returns the address of a gateway's user, or an empty text. */
   public synchronized String ip() {
     return userIp == null ? "" : userIp;

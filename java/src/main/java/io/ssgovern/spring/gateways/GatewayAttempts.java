@@ -1,5 +1,6 @@
 package io.ssgovern.spring.gateways;
 
+import io.ssgovern.spring.CallRefusedException;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.clients.BodyCopy;
@@ -9,6 +10,7 @@ import io.ssgovern.spring.clients.Statuses;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Refusal;
+import io.ssgovern.spring.servers.RefusalHandlers;
 import io.ssgovern.spring.threads.CallContextHolder;
 import java.net.InetSocketAddress;
 import java.net.URI;
@@ -48,9 +50,11 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
   private static final int EXHAUSTED = Integer.MAX_VALUE / 2;
 
   private final Follower follower;
+  private final RefusalHandlers handlers;
   private final boolean isFull;
 
-  GatewayAttempts(Follower follower) {
+  GatewayAttempts(Follower follower, RefusalHandlers handlers) {
+    this.handlers = handlers;
     this.follower = follower;
     isFull = follower.features.isFull;
     follower.features.addIfFull("spring-gateway");
@@ -131,13 +135,18 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
 
   /** Leaves the response open, as a real one is, so that the route's filters can change it. */
   private ServerHttpResponse respond(ServerWebExchange exchange, Attempts call, Answer answer) {
+    Refusal why = call.refusal();
+    ServerHttpResponse response = exchange.getResponse();
+    CallRefusedException refused = handlers.exceptionFor(why, call.service);
+    if (refused != null) {
+      answer.headers.forEach(response.getHeaders()::set);
+      throw refused;
+    }
     // A CircuitBreaker filter counts every error, and is often shared by all routes. So the errors
     // of one service's open breaker would stop the healthy services too.
-    Refusal why = call.refusal();
     if (!why.hasSubstitute() && (!isFull || "deadline".equals(why.kind))) {
       throw new ResponseStatusException(answer.status, why.describe(call.service), null);
     }
-    ServerHttpResponse response = exchange.getResponse();
     response.setRawStatusCode(answer.status);
     answer.headers.forEach(response.getHeaders()::set);
     exchange.getAttributes().put(GatewayAnswers.BODY, answer.body);

@@ -1,6 +1,7 @@
 package io.ssgovern.spring.gateways;
 
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.servers.RefusalHandlers;
 import io.ssgovern.spring.settings.ConditionalOnFeature;
 import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Libraries;
@@ -21,8 +22,8 @@ public class GatewayConfiguration {
 
     @Bean
     @ConditionalOnFeature(Feature.TIMEOUTS_AND_RETRIES)
-    GatewayAttempts ssGovernGatewayAttempts(Follower follower) {
-      return new GatewayAttempts(follower);
+    GatewayAttempts ssGovernGatewayAttempts(Follower follower, RefusalHandlers handlers) {
+      return new GatewayAttempts(follower, handlers);
     }
 
     @Bean
@@ -42,8 +43,8 @@ public class GatewayConfiguration {
 
     @Bean
     @ConditionalOnFeature(Feature.FULL_MODE)
-    MvcGatewayCalls ssGovernMvcGatewayCalls(Follower follower) {
-      return new MvcGatewayCalls(follower);
+    MvcGatewayCalls ssGovernMvcGatewayCalls(Follower follower, RefusalHandlers handlers) {
+      return new MvcGatewayCalls(follower, handlers);
     }
   }
 }

@@ -1,10 +1,12 @@
 package io.ssgovern.spring.gateways;
 
+import io.ssgovern.spring.CallRefusedException;
 import io.ssgovern.spring.balancer.Endpoint;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.calls.Failures;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.rules.Answer;
+import io.ssgovern.spring.servers.RefusalHandlers;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
 import java.io.IOException;
@@ -26,7 +28,10 @@ final class MvcGatewayCalls
     implements LoadBalancerLifecycle<Object, Object, ServiceInstance>,
         HandlerExceptionResolver,
         Ordered {
-  MvcGatewayCalls(Follower follower) {
+  private final RefusalHandlers handlers;
+
+  MvcGatewayCalls(Follower follower, RefusalHandlers handlers) {
+    this.handlers = handlers;
     follower.features.addIfFull("spring-gateway");
   }
 
@@ -75,8 +80,13 @@ final class MvcGatewayCalls
     if (answer == null || response.isCommitted()) {
       return null;
     }
-    response.setStatus(answer.status);
     answer.headers.forEach(response::setHeader);
+    Attempts call = chosen.attempts;
+    CallRefusedException refused = handlers.exceptionFor(call.refusal(), call.service);
+    if (handlers.handleInServlet(refused, request, response)) {
+      return new ModelAndView();
+    }
+    response.setStatus(answer.status);
     try {
       response.getOutputStream().write(answer.body);
     } catch (IOException e) {

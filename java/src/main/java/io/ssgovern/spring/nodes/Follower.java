@@ -233,7 +233,7 @@ public final class Follower implements AutoCloseable {
       // The registration waits for this service, and then looks for an obstacle.
       setObstacle("");
     }
-    if (each.isOwn || each.hadInstances) {
+    if (each.isOwn || each.hadInstances || each.isOnlyBlock()) {
       each.ready.complete(null);
     } else if (!each.ready.isDone()) {
       threads.execute(() -> respell(Collections.singletonList(each)));

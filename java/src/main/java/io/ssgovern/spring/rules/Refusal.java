@@ -35,6 +35,17 @@ public final class Refusal {
     return answer != null || !fallback.isEmpty();
   }
 
+  /** Whether the rule's author has chosen the response. A bare 429 or 503 is only the default. */
+  public boolean hasOwnAnswer() {
+    boolean isDefault =
+        answer != null
+            && !"fault".equals(kind)
+            && answer.status == ("limit".equals(kind) ? 429 : 503)
+            && answer.body.length == 0
+            && answer.headers.keySet().stream().allMatch("retry-after"::equals);
+    return !fallback.isEmpty() || answer != null && !isDefault;
+  }
+
   /** Whether the call only lacks an instance, which each client reports in its own way. */
   public boolean leavesNoAnswer() {
     return !hasSubstitute()

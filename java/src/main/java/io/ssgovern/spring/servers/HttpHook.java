@@ -1,9 +1,11 @@
 package io.ssgovern.spring.servers;
 
+import io.ssgovern.spring.CallRefusedException;
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Refusal;
 import java.util.regex.Pattern;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.core.env.Environment;
@@ -26,12 +28,19 @@ abstract class HttpHook extends ServerHook {
   /** Null without Actuator. */
   private final Pattern management;
 
+  private final KnownRoutes known = new KnownRoutes();
+  private final String service;
+  final RefusalHandlers handlers;
+
   HttpHook(
       Follower follower,
       Registrar registrar,
       SsGovernProperties settings,
-      Environment environment) {
+      Environment environment,
+      RefusalHandlers handlers) {
     super(follower, registrar, settings);
+    this.handlers = handlers;
+    service = follower.caller.name;
     follower.features.addIfFull("serves-http");
     String base =
         Binder.get(environment)
@@ -44,11 +53,19 @@ abstract class HttpHook extends ServerHook {
     management = ClassUtils.isPresent(ACTUATOR, null) ? Pattern.compile(paths) : null;
   }
 
-  /** Starts a request, which the hook must release and count. */
-  final IncomingRequest arrive(Facts.Message request, String contextPath) {
+  /** Starts a request, which the hook must release and count. No limit applies to a free one. */
+  final IncomingRequest arrive(Facts.Message request, String contextPath, boolean isFree) {
     Facts.Message mapped = request.mapped(contextPath);
-    return arrive(
-        request, mapped, management != null && management.matcher(mapped.mappedPath()).matches());
+    boolean isBuiltIn = management != null && management.matcher(mapped.mappedPath()).matches();
+    IncomingRequest incoming = arrive(request, isFree ? null : mapped, isBuiltIn);
+    incoming.routes =
+        route -> incoming.refusal() == null ? known.add(route) : known.find(request.path);
+    return incoming;
+  }
+
+  /** Returns null unless the application's exception handlers answer a refusal. */
+  final CallRefusedException exceptionFor(Refusal refusal) {
+    return handlers.exceptionFor(refusal, service);
   }
 
   /** Returns the route of a request for which Spring has matched a pattern; otherwise null. */

@@ -4,6 +4,7 @@ import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.GuardedCall;
 import io.ssgovern.spring.records.ServedCall;
 import io.ssgovern.spring.rules.Refusal;
+import java.util.function.UnaryOperator;
 
 /** One incoming request, with its lane, its way through the limits, and its record. */
 public final class IncomingRequest {
@@ -11,6 +12,9 @@ public final class IncomingRequest {
 
   /** Null if no limit applies. */
   public final GuardedCall guarded;
+
+  /** Turns the route that Spring has matched, or null, into the one that is counted. */
+  UnaryOperator<String> routes = UnaryOperator.identity();
 
   private final ServedCall record;
   private volatile Throwable thrown;
@@ -48,6 +52,6 @@ public final class IncomingRequest {
    * @param route the template of the handler's path, or null
    */
   public void count(int status, String route) {
-    record.end(status, route, refusal(), thrown);
+    record.end(status, routes.apply(route), refusal(), thrown);
   }
 }

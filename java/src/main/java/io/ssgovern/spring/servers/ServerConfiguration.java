@@ -6,6 +6,7 @@ import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.settings.ConditionalOnFeature;
 import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Libraries;
+import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
@@ -16,6 +17,11 @@ import org.springframework.core.env.Environment;
 /** Adds the hooks of the web server that the application has. */
 @Configuration(proxyBeanMethods = false)
 public class ServerConfiguration {
+  @Bean
+  RefusalHandlers ssGovernRefusalHandlers(ListableBeanFactory beans, SsGovernProperties settings) {
+    return new RefusalHandlers(beans, settings);
+  }
+
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
   @ConditionalOnClass(name = Libraries.SPRING_6)
@@ -25,8 +31,9 @@ public class ServerConfiguration {
         Follower follower,
         Registrar registrar,
         SsGovernProperties settings,
-        Environment environment) {
-      return new ServletHook(follower, registrar, settings, environment);
+        Environment environment,
+        RefusalHandlers handlers) {
+      return new ServletHook(follower, registrar, settings, environment, handlers);
     }
 
     @Bean
@@ -45,8 +52,9 @@ public class ServerConfiguration {
         Follower follower,
         Registrar registrar,
         SsGovernProperties settings,
-        Environment environment) {
-      return new JavaxServletHook(follower, registrar, settings, environment);
+        Environment environment,
+        RefusalHandlers handlers) {
+      return new JavaxServletHook(follower, registrar, settings, environment, handlers);
     }
 
     @Bean
@@ -64,8 +72,9 @@ public class ServerConfiguration {
         Follower follower,
         Registrar registrar,
         SsGovernProperties settings,
-        Environment environment) {
-      return new WebFluxHook(follower, registrar, settings, environment);
+        Environment environment,
+        RefusalHandlers handlers) {
+      return new WebFluxHook(follower, registrar, settings, environment, handlers);
     }
 
     @Bean

@@ -30,7 +30,8 @@ public abstract class ServerHook {
   /**
    * Starts a request, which the hook must release and count.
    *
-   * @param named the same request, with the names by which limits also know it
+   * @param named the same request, with the names by which limits also know it; null if no limit
+   *     may apply
    * @param isBuiltIn whether it is a health check or a scrape, which no overload may fail and which
    *     is not counted
    */
@@ -46,7 +47,9 @@ public abstract class ServerHook {
     Guard guard = follower.own.callee().guard;
     return new IncomingRequest(
         context.under(record.span()),
-        guard.hasLimits() ? guard.begin(CallContext.factsOf(named, context.lane)) : null,
+        named != null && guard.hasLimits()
+            ? guard.begin(CallContext.factsOf(named, context.lane))
+            : null,
         record);
   }
 }

@@ -2,11 +2,11 @@ package io.ssgovern.spring.servers;
 
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.CallContext;
-import io.ssgovern.spring.calls.GuardedCall;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.threads.CallContextHolder;
 import io.ssgovern.spring.threads.CallableLanes;
 import io.ssgovern.spring.threads.Waits;
@@ -31,8 +31,9 @@ final class ServletHook extends HttpHook implements Filter {
       Follower follower,
       Registrar registrar,
       SsGovernProperties settings,
-      Environment environment) {
-    super(follower, registrar, settings, environment);
+      Environment environment,
+      RefusalHandlers handlers) {
+    super(follower, registrar, settings, environment, handlers);
   }
 
   @Override
@@ -50,12 +51,19 @@ final class ServletHook extends HttpHook implements Filter {
                     ? Collections.emptyList()
                     : Collections.list(request.getHeaders(name)));
     HttpServletResponse response = (HttpServletResponse) plainResponse;
-    IncomingRequest incoming = arrive(message, request.getContextPath());
+    IncomingRequest incoming =
+        arrive(message, request.getContextPath(), ServletPreflight.isFree(request));
     Ending ending = new Ending(incoming, request, response);
     CallContext before = CallContextHolder.swap(CallableLanes.follow(request, incoming.context));
     try {
-      if (incoming.guarded == null || passes(incoming.guarded, response)) {
+      if (incoming.guarded != null) {
+        Waits.block(incoming.guarded);
+      }
+      if (incoming.refusal() == null) {
         chain.doFilter(request, response);
+      } else {
+        ServletPreflight.addCors(request, response, chain);
+        refuse(incoming.refusal(), request, response);
       }
     } catch (ServletException | IOException | RuntimeException | Error e) {
       ending.readRoute();
@@ -72,17 +80,14 @@ final class ServletHook extends HttpHook implements Filter {
     }
   }
 
-  /** Waits for the limits, and answers a request that one of them rejects. */
-  private static boolean passes(GuardedCall call, HttpServletResponse response) throws IOException {
-    Waits.block(call);
-    if (call.refusal() == null) {
-      return true;
-    }
-    Answer answer = call.refusal().response();
-    response.setStatus(answer.status);
+  private void refuse(Refusal refusal, HttpServletRequest request, HttpServletResponse response)
+      throws IOException {
+    Answer answer = refusal.response();
     answer.headers.forEach(response::setHeader);
-    response.getOutputStream().write(answer.body);
-    return false;
+    if (!handlers.handleInServlet(exceptionFor(refusal), request, response)) {
+      response.setStatus(answer.status);
+      response.getOutputStream().write(answer.body);
+    }
   }
 
   /** An asynchronous request keeps its place until it completes, also after an error. */

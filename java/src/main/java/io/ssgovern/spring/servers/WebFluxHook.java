@@ -1,5 +1,6 @@
 package io.ssgovern.spring.servers;
 
+import io.ssgovern.spring.CallRefusedException;
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.calls.CallContext;
@@ -9,6 +10,7 @@ import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.threads.Waits;
 import java.net.InetSocketAddress;
 import java.util.function.ToIntFunction;
@@ -36,8 +38,9 @@ final class WebFluxHook extends HttpHook implements WebFilter {
       Follower follower,
       Registrar registrar,
       SsGovernProperties settings,
-      Environment environment) {
-    super(follower, registrar, settings, environment);
+      Environment environment,
+      RefusalHandlers handlers) {
+    super(follower, registrar, settings, environment, handlers);
   }
 
   @Override
@@ -51,7 +54,8 @@ final class WebFluxHook extends HttpHook implements WebFilter {
             request.getURI().getRawQuery(),
             peer == null ? "" : peer.getHostString(),
             name -> Balancer.valuesOf(request.getHeaders(), name));
-    IncomingRequest incoming = arrive(message, request.getPath().contextPath().value());
+    boolean isFree = Preflights.isPreflight(message.method, request.getHeaders()::getFirst);
+    IncomingRequest incoming = arrive(message, request.getPath().contextPath().value(), isFree);
     GuardedCall call = incoming.guarded;
     if ("websocket".equalsIgnoreCase(request.getHeaders().getUpgrade())) {
       // A WebSocket's session is no latency, so only its handshake counts.
@@ -100,15 +104,21 @@ final class WebFluxHook extends HttpHook implements WebFilter {
     return status == 0 ? 200 : status;
   }
 
-  private static Mono<Void> serve(
-      GuardedCall call, ServerWebExchange exchange, WebFilterChain chain) {
-    if (call.refusal() == null) {
-      return chain.filter(exchange);
-    }
-    Answer answer = call.refusal().response();
+  private Mono<Void> serve(GuardedCall call, ServerWebExchange exchange, WebFilterChain chain) {
+    return call.refusal() == null
+        ? chain.filter(exchange)
+        : ReactivePreflight.addCors(exchange, chain)
+            .then(Mono.defer(() -> refuse(call.refusal(), exchange)));
+  }
+
+  private Mono<Void> refuse(Refusal refusal, ServerWebExchange exchange) {
+    Answer answer = refusal.response();
+    CallRefusedException refused = exceptionFor(refusal);
     ServerHttpResponse response = exchange.getResponse();
-    response.setRawStatusCode(answer.status);
+    response.setRawStatusCode(refused == null ? Integer.valueOf(answer.status) : null);
     answer.headers.forEach(response.getHeaders()::set);
-    return response.writeWith(Mono.just(response.bufferFactory().wrap(answer.body)));
+    return refused == null
+        ? response.writeWith(Mono.just(response.bufferFactory().wrap(answer.body)))
+        : handlers.handleInWebFlux(refused, exchange);
   }
 }
