@@ -148,9 +148,9 @@ CAUSES = {
         Text("it cannot obey {detail}", "它无法执行 {detail}"),
         Text(
             "Set the time-outs on the request factory. The starter sets them only in the mode"
-            " full, for Spring's simple factory and those of the JDK, Apache and Reactor",
-            "请在 request factory 上设置超时。starter 只在 full 模式下设置超时，且仅限 Spring 的"
-            "简单 factory 以及 JDK、Apache 和 Reactor 的 factory",
+            " full, and only for Spring's own factories",
+            "请在 request factory 上设置超时。starter 只在 full 模式下设置超时，且仅限 Spring "
+            "自带的 factory",
         ),
     ),
     "setting-off": ShortfallCause(

@@ -62,7 +62,7 @@ class ConditionsTest {
             "RestClientHook WebClientHook GatewayHook "
                 + (IS_SPRING_6 ? "FeignHook" : "OldFeignHook"),
             "RestClientAttempts FeignAttempts GatewayAttempts Reporter KafkaLanes ServletHook"
-                + " WebFluxHook"));
+                + " WebFluxHook WebClientAttempts"));
   }
 
   @Test

@@ -5,10 +5,13 @@ import io.ssgovern.spring.internals.LibraryInternals;
 import java.io.IOException;
 import java.lang.reflect.Method;
 import java.net.HttpURLConnection;
+import java.net.SocketTimeoutException;
 import java.net.URI;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.regex.Pattern;
+import okhttp3.Interceptor;
+import okhttp3.OkHttpClient;
 import org.springframework.http.HttpMethod;
 import org.springframework.http.client.AbstractClientHttpRequestFactoryWrapper;
 import org.springframework.http.client.ClientHttpRequest;
@@ -30,11 +33,12 @@ final class FactoryTimeouts implements ClientHttpRequestFactory {
   private static final String SPRING = "org.springframework.http.client.";
   private static final String FACTORY = "requestFactory";
 
-  /** The clients of the last three wait for a future, so an interrupt is enough for them. */
+  /** An interrupt alone ends a request of the JDK's client and of Reactor Netty. */
   private static final Pattern KNOWN =
       Pattern.compile(
           Pattern.quote(SPRING)
-              + "(Simple|HttpComponents|Jdk|Reactor|ReactorNetty)Client(Http)?RequestFactory");
+              + "(Simple|HttpComponents|OkHttp3|Jetty|Jdk|Reactor|ReactorNetty)"
+              + "Client(Http)?RequestFactory");
 
   private static final Map<Class<?>, Boolean> IS_KNOWN = new ConcurrentHashMap<>();
 
@@ -98,18 +102,45 @@ final class FactoryTimeouts implements ClientHttpRequestFactory {
     for (Object each = created;
         timeoutMs > 0 && each != null && each.getClass().getName().startsWith(SPRING);
         each = INTERNALS.read(each, "request")) {
-      Object connection = INTERNALS.read(each, "connection");
-      Object ofApache = INTERNALS.read(each, "httpRequest");
-      if (connection instanceof HttpURLConnection) {
-        HttpURLConnection simple = (HttpURLConnection) connection;
-        simple.setConnectTimeout(shorter(simple.getConnectTimeout(), timeoutMs));
-        simple.setReadTimeout(shorter(simple.getReadTimeout(), timeoutMs));
-      } else if (ofApache != null) {
-        Method abort = ClassUtils.getMethod(ofApache.getClass(), "abort");
-        timer.onExpiry(() -> ReflectionUtils.invokeMethod(abort, ofApache));
-      }
+      limit(each, timeoutMs);
     }
     return created;
+  }
+
+  private void limit(Object request, long timeoutMs) {
+    String name = request.getClass().getName().substring(SPRING.length());
+    if (name.startsWith("Simple")) {
+      HttpURLConnection simple = (HttpURLConnection) INTERNALS.read(request, "connection");
+      simple.setConnectTimeout(shorter(simple.getConnectTimeout(), timeoutMs));
+      simple.setReadTimeout(shorter(simple.getReadTimeout(), timeoutMs));
+    } else if (name.startsWith("HttpComponents")) {
+      Object own = INTERNALS.read(request, "httpRequest");
+      Method abort = ClassUtils.getMethod(own.getClass(), "abort");
+      timer.onExpiry(() -> ReflectionUtils.invokeMethod(abort, own));
+    } else if (name.startsWith("Jetty")) {
+      // An interrupt ends the wait, but the request would keep its pooled connection.
+      Object own = INTERNALS.read(request, "request");
+      Method abort = ClassUtils.getMethod(own.getClass(), "abort", Throwable.class);
+      timer.onExpiry(() -> ReflectionUtils.invokeMethod(abort, own, new SocketTimeoutException()));
+    } else if (name.startsWith("OkHttp3")) {
+      INTERNALS.write(
+          request, "client", OkHttp.cancelledBy(timer, INTERNALS.read(request, "client")));
+    }
+  }
+
+  /** A class of its own, because the application may lack OkHttp. */
+  private static final class OkHttp {
+    /** Returns a client with the same connections. OkHttp's own timeouts would also cut a body. */
+    static Object cancelledBy(AttemptTimer timer, Object client) {
+      OkHttpClient.Builder copy = ((OkHttpClient) client).newBuilder();
+      Interceptor first =
+          chain -> {
+            timer.onExpiry(chain.call()::cancel);
+            return chain.proceed(chain.request());
+          };
+      copy.interceptors().add(0, first);
+      return copy.build();
+    }
   }
 
   /** 0 stands for no limit. */

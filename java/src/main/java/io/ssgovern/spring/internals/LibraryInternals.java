@@ -36,7 +36,9 @@ public enum LibraryInternals {
       "AbstractClientHttpRequestFactoryWrapper requestFactory",
       "BufferingClientHttpRequestWrapper request",
       "SimpleClientHttpRequest connection",
-      "HttpComponentsClientHttpRequest httpRequest"),
+      "HttpComponentsClientHttpRequest httpRequest",
+      "JettyClientHttpRequest request",
+      "OkHttp3ClientHttpRequest client"),
 
   /** A client that is already built accepts no registry. */
   CLIENT_OBSERVATIONS(
