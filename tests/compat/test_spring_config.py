@@ -165,6 +165,11 @@ def test_the_starter_refreshes_the_application(
         wait_until(lambda: title() == "five", program.said, START_S)
         wait_until(lambda: "failed" not in spring.site.run(followers), program.said, START_S)
 
+        # Regression: Spring Cloud 2025.1 erased a value that code had set.
+        assert get(f"http://127.0.0.1:{program.port}/owner").text == "code"
+        publish(f"{name}.yml", "shop.title: six")
+        wait_until(lambda: "removal of pool.size" in spring.site.run(followers), str, START_S)
+
 
 def test_a_client_with_the_documented_role_and_key(original: str) -> None:
     """Under access control, it loads and refreshes, and decrypts what Config Server encrypted."""

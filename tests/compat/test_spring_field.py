@@ -88,7 +88,7 @@ def field() -> Iterator[Field]:
 
 
 def refreshes_safely(field: Field, shop: Program, version: Version) -> None:
-    """Regression: Spring Cloud 2025.1.3 reset beans, and Jasypt failed the start."""
+    """Regression: Spring Cloud reset beans, also for Actuator, and Jasypt failed the start."""
     assert get(shop.port, "/property/derived")[1] == "made of an item"
     get(shop.port, "/watch")
     for number in range(6):
@@ -98,6 +98,8 @@ def refreshes_safely(field: Field, shop: Program, version: Version) -> None:
     assert "pay.fee is no valid int" in field.publish("shop", bad | {"pay.fee": "x"}, code=1)
     reason = "cannot decrypt" if version.jasypt else "no valid int"
     assert reason in field.publish("shop", bad | {"pay.fee": "ENC(x)"}, code=1)
+    url = f"http://127.0.0.1:{shop.port}/actuator/refresh"
+    assert httpx.post(url, trust_env=False, timeout=START_S).json() == []
     assert get(shop.port, "/seen")[1].split("\n") == ["7 code [a, b] old", "7 code [c] old"]
     assert "restart" not in field.publish("shop", _item(version, 8) | {"files.path": "new"})
     assert get(shop.port, "/values")[1] == "8 code [a, b] new"

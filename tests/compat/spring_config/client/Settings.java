@@ -31,15 +31,27 @@ public class Settings {
   /** Fails a refresh if the value is no number. */
   @ConfigurationProperties("pool")
   public static class Pool {
+    private volatile String owner;
+
     public void setSize(int size) {}
+
+    public String getOwner() {
+      return owner;
+    }
+
+    public void setOwner(String owner) {
+      this.owner = owner;
+    }
   }
 
   private final ConfigurableEnvironment environment;
   private final Title title;
+  private final Pool pool;
 
-  Settings(ConfigurableEnvironment environment, Title title) {
+  Settings(ConfigurableEnvironment environment, Title title, Pool pool) {
     this.environment = environment;
     this.title = title;
+    this.pool = pool;
   }
 
   @Bean
@@ -50,7 +62,14 @@ public class Settings {
 
   @Bean
   static Pool pool() {
-    return new Pool();
+    Pool pool = new Pool();
+    pool.setOwner("code");
+    return pool;
+  }
+
+  @GetMapping("/owner")
+  String showOwner() {
+    return pool.getOwner();
   }
 
   @GetMapping("/title")

@@ -1,5 +1,7 @@
 package io.ssgovern.spring;
 
+import io.ssgovern.spring.config.InPlaceRebinder;
+import io.ssgovern.spring.config.RebinderAutoConfiguration;
 import io.ssgovern.spring.gateways.GatewayRoutes;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Nodes;
@@ -53,7 +55,7 @@ import org.springframework.web.client.RestTemplate;
 public class ConfigRefresh implements SmartApplicationListener {
   private static final Log LOG = LogFactory.getLog(ConfigRefresh.class);
   private static final String WATCH = "config.client.watch";
-  private static final String OWN_SOURCE = "ss-govern:";
+  private static final String OWN_SOURCE = RebinderAutoConfiguration.CONFIG_SOURCE;
   private static final String DECRYPTED = "decrypted";
   private static final int WAIT_MS = 30_000;
   private static final int REJECTION_CHARS_MAX = 200;
@@ -189,6 +191,8 @@ public class ConfigRefresh implements SmartApplicationListener {
       String problem = routes == null ? "" : routes.problem();
       StartupSettings settings = context.getBeanProvider(StartupSettings.class).getIfUnique();
       problem = problem.isEmpty() && settings != null ? settings.problem() : problem;
+      InPlaceRebinder rebinder = context.getBeanProvider(InPlaceRebinder.class).getIfUnique();
+      problem = problem.isEmpty() && rebinder != null ? rebinder.problem() : problem;
       return problem.substring(0, Math.min(problem.length(), REJECTION_CHARS_MAX));
     } catch (RuntimeException e) {
       LOG.error("the refresh failed, so beans may still have their old values", e);

@@ -36,8 +36,10 @@ final class ImportedItems {
   /** The strongest first. */
   volatile Map<ItemImport, Item> used = new LinkedHashMap<>();
 
-  ImportedItems(ItemPoll poll) {
+  /** The environment of the application's beans. Null until they are created. */
+  volatile ConfigurableEnvironment live;
 
+  ImportedItems(ItemPoll poll) {
     this.poll = poll;
   }
 
@@ -61,6 +63,22 @@ final class ImportedItems {
                 return null;
               }
             });
+  }
+
+  /**
+   * Adds the documents in use to the environment in which Spring's own refresh runs the
+   * post-processors again. Their results replace those of the start, so they must see the items.
+   */
+  void showIn(ConfigurableEnvironment fresh) {
+    if (live == null) {
+      return;
+    }
+    for (PropertySource<?> each : live.getPropertySources()) {
+      String slot = each.getName().replaceFirst(" version .*", "");
+      if (isDocument(each) && fresh.getPropertySources().contains(slot)) {
+        fresh.getPropertySources().addBefore(slot, each);
+      }
+    }
   }
 
   /** Takes all items out of an environment. */

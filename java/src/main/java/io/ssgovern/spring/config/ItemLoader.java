@@ -54,6 +54,9 @@ public final class ItemLoader
 
   private boolean hasRetried;
 
+  /** Null until the start has loaded an item. */
+  private volatile ImportedItems loaded;
+
   /** Called by Spring. */
   public ItemLoader() {
     this(RETRY_NS);
@@ -84,6 +87,9 @@ public final class ItemLoader
   }
 
   private void tryFirst(ConfigurableEnvironment environment) {
+    if (loaded != null) {
+      loaded.showIn(environment);
+    }
     if (isFinished || triedSettings != null || slotsIn(environment).isEmpty()) {
       return;
     }
@@ -106,6 +112,7 @@ public final class ItemLoader
     triedSettings = null;
     ImportedItems first = ImportedItems.of(environment);
     if (isSame && first != null) {
+      loaded = first;
       return;
     }
     ImportedItems.removeFrom(environment);
@@ -113,12 +120,12 @@ public final class ItemLoader
       first.poll.sendFarewell();
     }
     fill(environment, isSame && hasRetried ? 0 : retryNs);
-    ImportedItems last = ImportedItems.of(environment);
-    if (hasTried && last != null) {
-      last.startWarning =
+    loaded = ImportedItems.of(environment);
+    if (hasTried && loaded != null) {
+      loaded.startWarning =
           "environment post-processors have not seen these items, which were loaded again because "
               + (isSame ? "the first attempt failed" : "one has changed the starter's settings")
-              + (last.startWarning.isEmpty() ? "" : "; " + last.startWarning);
+              + (loaded.startWarning.isEmpty() ? "" : "; " + loaded.startWarning);
     }
   }
 

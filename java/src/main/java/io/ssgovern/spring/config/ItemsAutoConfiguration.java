@@ -2,21 +2,19 @@ package io.ssgovern.spring.config;
 
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
-import org.springframework.beans.factory.config.BeanDefinition;
 import org.springframework.beans.factory.config.BeanFactoryPostProcessor;
 import org.springframework.boot.actuate.endpoint.SanitizingFunction;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
-import org.springframework.boot.context.properties.ConfigurationPropertiesBindHandlerAdvisor;
 import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Condition;
 import org.springframework.context.annotation.ConditionContext;
 import org.springframework.context.annotation.Conditional;
 import org.springframework.context.annotation.Configuration;
-import org.springframework.context.annotation.Role;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
+import org.springframework.core.env.ConfigurableEnvironment;
 import org.springframework.core.env.Environment;
 import org.springframework.core.type.AnnotatedTypeMetadata;
 
@@ -31,16 +29,11 @@ public class ItemsAutoConfiguration {
     return new ItemFollower(context, ImportedItems.of(context.getEnvironment()));
   }
 
-  @Bean
-  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-  static ConfigurationPropertiesBindHandlerAdvisor ssGovernRebindAdvisor() {
-    return Rebinder.advisor();
-  }
-
   /** Runs before any bean exists, because Spring logs the value that it could not inject. */
   @Bean
-  static BeanFactoryPostProcessor ssGovernItemsAtStart(Environment environment) {
+  static BeanFactoryPostProcessor ssGovernItemsAtStart(ConfigurableEnvironment environment) {
     ImportedItems imports = ImportedItems.of(environment);
+    imports.live = environment;
     if (!imports.startWarning.isEmpty()) {
       LOG.warn(imports.startWarning);
     }

@@ -28,8 +28,8 @@ import org.springframework.util.ClassUtils;
  * Binds the {@code @ConfigurationProperties} beans that a change touches again, in place of Spring
  * Cloud's own rebinder.
  *
- * <p>That one binds every bean, and Spring Cloud Commons 5.0.2 and 5.0.3 first reset it to its
- * constructor's values. Readers would see those, and values that code has set would be lost.
+ * <p>That one binds every bean, and some versions of it first reset the bean to its constructor's
+ * values. Readers would see those, and values that code has set would be lost.
  */
 final class Rebinder {
   private static final ThreadLocal<Boolean> IS_REBINDING = new ThreadLocal<>();
@@ -57,12 +57,10 @@ final class Rebinder {
     for (BindingPoints.Prefixed each : bindings.prefixed) {
       Object bean = beans.containsSingleton(each.name) ? beans.getBean(each.name) : null;
       if (bean != null) {
-        Object proxied = AopProxyUtils.getSingletonTarget(bean);
-        Object target = proxied == null ? bean : proxied;
         // Spring Cloud 2021 knows only the names of classes.
-        skipped.add(each.name).add(target.getClass().getName());
+        skipped.add(each.name).add(targetOf(bean).getClass().getName());
         if (!each.isFixed && change.touches(each.prefix)) {
-          initializeAgain(target, each.name);
+          initializeAgain(beans, each.name);
         }
       }
     }
@@ -75,7 +73,9 @@ final class Rebinder {
     }
   }
 
-  private void initializeAgain(Object bean, String name) {
+  /** Binds a singleton in place, without resetting it. */
+  static void initializeAgain(ConfigurableListableBeanFactory beans, String name) {
+    Object bean = targetOf(beans.getBean(name));
     IS_REBINDING.set(true);
     try {
       beans.destroyBean(bean);
@@ -83,6 +83,11 @@ final class Rebinder {
     } finally {
       IS_REBINDING.remove();
     }
+  }
+
+  private static Object targetOf(Object bean) {
+    Object proxied = AopProxyUtils.getSingletonTarget(bean);
+    return proxied == null ? bean : proxied;
   }
 
   /**

@@ -285,10 +285,10 @@ class ImportTest {
     publish("a.yaml", content);
     final ImportedItems imports = load("ssgovern:a.yaml,optional:ssgovern:b.yaml", properties);
     context.setEnvironment(environment);
-    context.getBeanFactory().registerSingleton("advisor", Rebinder.advisor());
     context.register(
         Beans.class,
         RefreshAutoConfiguration.class,
+        RebinderAutoConfiguration.class,
         ConfigurationPropertiesRebinderAutoConfiguration.class);
     AutoConfigurationPackages.register(context, "io.ssgovern.spring.config");
     context.refresh();
@@ -560,10 +560,12 @@ class ImportTest {
     loader.load(environment);
     assertEquals("first", environment.getProperty("title"));
 
+    ItemsAutoConfiguration.ssGovernItemsAtStart(environment);
     prepare("ssgovern:a.yaml");
     ItemLoader.loadEarly(environment, application);
-    assertNull(environment.getProperty("title"), "Spring Cloud's own refresh must load no item");
+    assertEquals("first", environment.getProperty("title"), "Spring's refresh sees what is in use");
 
+    prepare("ssgovern:a.yaml");
     application.setListeners(singleton(loader = new ItemLoader(0)));
     ItemLoader.loadEarly(environment, application);
     publish("a.yaml", "title: of another namespace");
