@@ -39,11 +39,8 @@ pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 FULL = "ssgovern.mode=full"
 _BREAKER = "level: service, open-when: {in-a-row: 2}, open-for: 1h, longest: 1h"
 _TEAPOT = "answer: {status: 418, body: teapot}"
-_FACTORIES = {
-    "boot2": "Simple HttpComponents",
-    "boot3": "Simple HttpComponents Jdk Reactor",
-    "boot4": "Simple Jdk Reactor",
-}
+_FACTORIES = {"boot2": "HttpComponents", "boot3": "Reactor", "boot4": "Simple Jdk Reactor"}
+"""The starter's FactoryTimeoutsTest has the other request factories."""
 _GATEWAYS = [*((each, "Edge") for each in RELEASES), ("boot3", "MvcEdge"), ("boot4", "MvcEdge")]
 
 

@@ -199,7 +199,7 @@ def post(program: Program, path: str) -> Any:
     return httpx.post(url, trust_env=False, timeout=START_S).raise_for_status().json()
 
 
-@each_release
+@pytest.mark.parametrize("release", ["boot2", "boot4"])  # One for each API of validation.
 def test_a_bad_version_changes_no_bean(shop: Shop, release: str) -> None:
     """The publisher learns the reason, and what only a restart can apply."""
     shop.publish("cart.yaml", "{cart.title: basket, pool.size: 3}", "")

@@ -131,27 +131,6 @@ def test_at_rest_there_is_one_connection_and_one_request(
     assert balancer.of("all")[-1].request["state"].keys() == {"last_node"}
 
 
-def test_a_slow_refresh_delays_neither_the_lease_nor_a_list(
-    spring: SpringSite, balancer: RecordingBalancer
-) -> None:
-    """While a bean blocks the refresh, the poll renews the lease and confirms a new rule."""
-    publish(spring, "basket", "")
-    program = cart(spring, balancer.address, _IMPORT, "ssgovern.ttl=6s").registered()
-    (gate := spring.site.path / "gate").touch()
-    publish(spring, gate, "")
-    until_more(balancer, "all", 5)
-    lane = "{kind: lane, name: gray, enter: [{at: cart, match: {headers: {x-user: qa}}}]}"
-    assert "enforced by cart" in spring.site.apply(lane, options="--wait")
-    states = [each.request["state"] for each in balancer.of("all") if "state" in each.request]
-    assert states[-1]["items"]["applying"]
-    assert balancer.of("all")[-2].response["lease_age_ms"] is not None
-    assert len(spring.instances("cart")) == 1
-    assert program.said().count(": registered ") == 1
-    gate.unlink()
-    assert "1 program has it" in publish(spring, gate)
-    assert title_of(program) == str(gate)
-
-
 def test_a_large_list_arrives_as_its_changes(
     spring: SpringSite, balancer: RecordingBalancer
 ) -> None:

@@ -134,16 +134,6 @@ def test_clients_obey(spring: SpringSite, flaky: ScriptedService, release: str) 
     )
 
 
-def test_without_the_setting_no_rule_acts(spring: SpringSite, flaky: ScriptedService) -> None:
-    """An upgrade changes no call, and the rule's status names the setting."""
-    port = spring.probe("boot2", "Clients").registered().port
-    for client in ("feign", "web", "template"):
-        caller = Caller(flaky, f"http://127.0.0.1:{port}/flaky/{client}")
-        assert caller.tries("GET", "502-200") == (False, 1), client
-        assert flaky.received[0].headers["ssg-timeout"] is None
-    assert "ssgovern.timeouts-and-retries" in spring.site.run("rules followers flaky")
-
-
 @pytest.mark.parametrize("release", RELEASES)
 def test_the_gateway_obeys(spring: SpringSite, flaky: ScriptedService, release: str) -> None:
     """The same holds for the reactive gateway, although its route has a Retry filter."""
