@@ -261,6 +261,7 @@ def test_a_crash_during_thinning_neither_loses_nor_doubles_a_line(
     assert not (tmp_path / f"crashed/records/{NOW_MS // 1000}.duckdb").exists()
 
 
+@pytest.mark.slow
 def test_the_largest_service_loses_its_oldest_failures_first(opened: Opener) -> None:
     """A quiet service's failure outlasts them, and the budget holds."""
     one, budget_bytes = opened(), 24 << 20

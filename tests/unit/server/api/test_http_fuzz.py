@@ -80,9 +80,9 @@ def takes_anything(operation: Operation) -> bool:
 @pytest.mark.parametrize(
     ("operation", "mode"),
     [
-        pytest.param(operation, mode, id=f"{operation.id}-{mode}")
+        pytest.param(operation, mode, id=f"{operation.id}-{mode}", marks=marks)
         for operation in OPERATIONS
-        for mode in ("positive", "negative")
+        for mode, marks in {"positive": [], "negative": [pytest.mark.slow]}.items()
         if mode == "positive" or not takes_anything(operation)
     ],
 )
