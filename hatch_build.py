@@ -1,4 +1,4 @@
-"""The build hook: adds the console's editor and the compiled hot path, where it can.
+"""The build hooks: the README for a package index, the console's editor, the compiled hot path.
 
 `SS_GOVERN_PURE_PYTHON=1` builds a wheel for all platforms instead. `WHEEL_PLATFORM` names the
 platform that `CC` compiles for, and makes a failure to compile an error.
@@ -7,6 +7,7 @@ platform that `CC` compiles for, and makes a failure to compile an error.
 from __future__ import annotations
 
 import os
+import re
 import runpy
 import sys
 import sysconfig
@@ -15,6 +16,31 @@ from pathlib import Path
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
+from hatchling.metadata.plugin.interface import MetadataHookInterface
+
+_RELATIVE_LINK = re.compile(r"(!?)\[([^]]*)]\((?![a-z]+:|#)([^)]+)\)")
+
+
+def for_an_index(readme: str, source_url: str, version: str) -> str:
+    """Point relative links into the repository at the version's tag, or without one remove them."""
+
+    def replace(link: re.Match[str]) -> str:
+        mark, text, path = link.groups()
+        if not source_url:
+            return "" if mark else text
+        return f"{mark}[{text}]({source_url}/{'raw' if mark else 'blob'}/v{version}/{path})"
+
+    return _RELATIVE_LINK.sub(replace, readme)
+
+
+class Readme(MetadataHookInterface):
+    def update(self, metadata: dict[str, Any]) -> None:
+        # A source package has the text already.
+        if "readme" not in metadata:
+            readme = Path(self.root, "README.md").read_text("utf-8")
+            source_url = os.environ.get("SOURCE_URL", "").rstrip("/")
+            text = for_an_index(readme, source_url, metadata["version"])
+            metadata["readme"] = {"content-type": "text/markdown", "text": text}
 
 
 class BuiltFiles(BuildHookInterface):

@@ -1,9 +1,11 @@
 """Build a release in dist/: wheels, source package, SBOM (CycloneDX), release notes, checksums.
 
-With Maven and a JDK, it also has the Spring starter.
+With Maven and a JDK, it also has the Spring starter. SOURCE_URL names the project's public
+repository, to which the packages then link. SIGNING_KEY names a GnuPG key that signs the starter.
 
 One wheel is pure Python. The others have the compiled hot path, one for each Linux architecture
-whose compiler is installed. The same commit and compilers give the same files, byte for byte.
+whose compiler is installed. The same commit and compilers give the same files, byte for byte,
+apart from signatures.
 """
 
 from __future__ import annotations
@@ -26,9 +28,10 @@ import venv
 import zipfile
 from pathlib import Path
 
+from release_starter import STARTER, build_starter, bundle_starter, check_signing
+
 ROOT = Path(__file__).resolve().parent.parent
 ARCHITECTURES = ("x86_64", "aarch64")
-STARTER = "ss-govern-spring-boot-starter"
 EDITOR = runpy.run_path(str(ROOT / "scripts/fetch_editor.py"))["PACKAGE"]
 GLIBC_MINOR = 17
 """The wheels run with glibc 2.17 and later."""
@@ -104,19 +107,6 @@ def build_compiled_wheel(source: Path, architecture: str, dist: Path) -> Path | 
     return wheel
 
 
-def build_starter(source: Path, dist: Path) -> None:
-    """Build the Spring starter's jar and POM, if Maven and a JDK are installed."""
-    if not (shutil.which("mvn") and shutil.which("javac")):
-        print("no Spring starter: mvn or javac is missing (Debian: maven, default-jdk-headless)")
-        return
-    run("mvn", "-q", "-B", "-f", source / "java", "-Dmaven.test.skip", "package")
-    name = f"{STARTER}-{re.sub('[.]dev.*', '-SNAPSHOT', version())}"
-    if not (jar := source / f"java/target/{name}.jar").exists():
-        sys.exit(f"Maven built no {jar.name}: set this version in java/pom.xml")
-    shutil.copy(jar, dist)
-    shutil.copy(source / "java/pom.xml", dist / f"{name}.pom")
-
-
 def list_contents(wheel: Path, environment: Path, target: Path) -> None:
     """Install the node with the locked versions, and write the SBOM of that environment."""
     venv.create(environment, clear=True)
@@ -128,7 +118,7 @@ def list_contents(wheel: Path, environment: Path, target: Path) -> None:
     # cyclonedx reads the version from pyproject.toml and cannot resolve a dynamic one.
     described = environment / "pyproject.toml"
     text = (ROOT / "pyproject.toml").read_text()
-    described.write_text(text.replace('dynamic = ["version"]', f'version = "{version()}"'))
+    described.write_text(re.sub("(?m)^dynamic = .*", f'version = "{version()}"', text))
     run(
         *(sys.executable, "-m", "cyclonedx_py", "environment", "--output-reproducible"),
         *("--pyproject", described, "--output-file", target, python),
@@ -166,6 +156,9 @@ def main() -> None:
     options = parser.parse_args()
     if not options.draft:
         check_committed()
+    key, source_url = os.environ.get("SIGNING_KEY"), os.environ.get("SOURCE_URL", "").rstrip("/")
+    if key:
+        check_signing(key, source_url)
     dist, name = options.dist.resolve(), f"ss_govern-{version()}"
     dist.mkdir(parents=True, exist_ok=True)
     for old in (*dist.glob("ss_govern-*"), *dist.glob(f"{STARTER}-*"), *dist.glob("SHA256SUMS")):
@@ -187,7 +180,10 @@ def main() -> None:
         compiled = {
             each: build_compiled_wheel(Path(scratch, name), each, dist) for each in ARCHITECTURES
         }
-        build_starter(Path(scratch, name), dist)
+        in_maven = re.sub("[.]dev.*", "-SNAPSHOT", version())
+        starter = build_starter(Path(scratch, name, "java"), in_maven, source_url, dist)
+        if key:
+            bundle_starter(starter, in_maven, key, dist)
         list_contents(
             compiled.get(platform.machine()) or dist / f"{name}-py3-none-any.whl",
             options.environment or Path(scratch, "environment"),

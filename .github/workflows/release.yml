@@ -44,6 +44,7 @@ jobs:
       - run: make release
         env:
           PYTHON: /usr/local/bin/python3.11
+          SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}
       - name: Check that no file was left out for lack of a compiler
         run: ls dist/*-any.whl dist/*_x86_64.whl dist/*_aarch64.whl dist/*.jar
       - uses: actions/upload-artifact@v4
