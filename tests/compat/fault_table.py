@@ -71,11 +71,6 @@ class Cell(NamedTuple):
     health_s: float | None
     """The duration of the slowest health check, if the application has one."""
 
-    @property
-    def harm(self) -> set[str]:
-        names = ("calls", "transactions", "lookups", "unlisted", "down")
-        return {name for name in names if getattr(self, name)}
-
     def text(self, language: int = 0) -> str:
         counts = zip((self.calls, self.transactions, self.lookups), "CTL", strict=True)
         parts = [f"{self.delay_s} s"]

@@ -135,6 +135,10 @@ class StockSite:
         self.watches = {"dns": Watch(), "gateway": Watch()}
         self._changes = 0
         self._balanced: set[int] = set()
+        self.switches_s: list[float] = []
+        """When a balancer has closed its connections to a node."""
+        self.repaired_s: list[float] = []
+        """When the present fault or stop has ended, once it has."""
         rotate_logs(LOGS, root.name)
         admin = new_token(secrets.token_bytes)
         self.secrets = {"admin": admin.text, "cluster": secrets.token_hex(16)}
@@ -245,14 +249,15 @@ class StockSite:
         service = self._stack.enter_context(
             self.registry.subscribe(application.service, group=application.group)
         )
-        # At each refresh, Spring sets this client to DOWN and UP again. Rarely, it reports both.
-        excused = {Status.DOWN} if application.name == "eureka" else set()
 
         def check() -> None:
             with suppress(TimeoutError):
                 service.next_change(0.5)
-            if not any(each.available or each.status in excused for each in service.instances):
-                self.watches[application.name].unlisted_s.append(time.monotonic())
+            listed = service.instances
+            if not any(each.available for each in listed):
+                is_down = application.name == "eureka" and Status.DOWN in {e.status for e in listed}
+                kind = "reported_down" if is_down else "unlisted"
+                self.watches[application.name].failures_s[kind].append(time.monotonic())
 
         repeat(self._stack, check, 0)
 
@@ -298,8 +303,16 @@ class StockSite:
         for number, host in enumerate(self._nodes, 1):
             settings = settings.replace(f"10.0.0.{number}", host)
         (home / "haproxy.cfg").write_text(settings)
-        self._start("haproxy -db -n 500 -f haproxy.cfg", machine, home, {})
+        log = self._start("haproxy -db -n 500 -f haproxy.cfg", machine, home, {}).log
         self._balanced.add(machine)
+        switches = 0
+
+        def note_switches() -> None:
+            nonlocal switches
+            before, switches = switches, log.read_text().count(" is DOWN")
+            self.switches_s += [time.monotonic()] * (switches - before)
+
+        repeat(self._stack, note_switches, 0.2)
 
     def start(self, application: Application) -> Process:
         """Start an instance on the application's free machine, and wait until it serves."""

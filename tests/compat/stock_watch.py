@@ -16,10 +16,8 @@ from fault_table import Cell
 
 CALLS = ("call", "dubbo")
 """The pages that call an instance of the application's own service, and show its host."""
-_NOTICE_S = 2
-"""A call that meets an empty list ends within this time of the test seeing such a list."""
-_SWITCH_S = 1
-"""The requests that are pending when a connection is closed all fail within this time."""
+_KINDS = {"transaction": "transactions", "health": "down", **dict.fromkeys(CALLS, "calls")}
+"""The kind of failure for each subject that is no lookup."""
 _OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
 
@@ -70,12 +68,10 @@ class Watch:
 
     def reset(self) -> None:
         self.delay_s = 0.0
-        self.unlisted_s: list[float] = []
-        """The moments at which a running instance was missing from a list."""
+        self.failures_s: dict[str, list[float]] = defaultdict(list)
+        """When each kind of failure was seen, for `support.admissions`."""
         self.answers: dict[str, list[tuple[float, str | None]]] = defaultdict(list)
         self.errors.clear()
-        self._failed: Counter[str] = Counter()
-        self._failed_s: list[float] = []
         self._health_s = 0.0
 
     def expect(self, subject: str, value: str) -> None:
@@ -88,13 +84,12 @@ class Watch:
         now_s = time.monotonic()
         value = body if status == 200 else None
         if value is None:
-            self._failed[subject] += 1
-            self._failed_s.append(now_s)
+            self.failures_s[_KINDS.get(subject, "lookups")].append(now_s)
             self.errors[subject] = f"{time.strftime('%T')} {status} {body[:2000]}"
         elif subject in ("catalog", "own"):
             value = " ".join(sorted(json.loads(body)))
             if not value:
-                self.unlisted_s.append(now_s)
+                self.failures_s["unlisted"].append(now_s)
         if subject == "health":
             self._health_s = max(self._health_s, now_s - began_s)
         elif subject in CALLS:
@@ -113,26 +108,14 @@ class Watch:
         shown = dict(self.shown)
         return {subject: self.errors.get(subject, "") for subject in shown if not shown[subject]}
 
-    def has_failed_while_listed(self) -> bool:
-        """Whether a call has failed although its only instance was listed at that time."""
-        failures_s = (at_s for at_s, host in [*self.answers["call"]] if host is None)
-        return any(
-            all(abs(at_s - each_s) > _NOTICE_S for each_s in self.unlisted_s) for at_s in failures_s
-        )
-
-    def has_failed_in_one_moment(self) -> bool:
-        """Whether requests have failed, but no page twice, and all at the same moment."""
-        times_s = [*self._failed_s]
-        return set(self._failed.values()) == {1} and max(times_s) - min(times_s) <= _SWITCH_S
-
     def cell(self) -> Cell:
-        failed = self._failed
+        failed = Counter({kind: len(each) for kind, each in self.failures_s.copy().items()})
         return Cell(
             delay_s=round(self.delay_s),
-            calls=sum(failed[each] for each in CALLS),
-            transactions=failed["transaction"],
-            lookups=failed["title"] + failed["catalog"] + failed["own"],
-            unlisted=bool(self.unlisted_s),
-            down=bool(failed["health"]),
+            calls=failed["calls"],
+            transactions=failed["transactions"],
+            lookups=failed["lookups"],
+            unlisted=bool(failed["unlisted"]),
+            down=bool(failed["down"]),
             health_s=round(self._health_s, 1) if "health" in self.shown else None,
         )

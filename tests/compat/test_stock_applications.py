@@ -14,6 +14,7 @@ import shutil
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from functools import partial
 
 import pytest
 from eight_faults import (
@@ -30,33 +31,16 @@ from install_stock import BUILT
 from stock_applications import chosen
 from stock_site import LOGS, MACHINES, OPERATOR, Process, StockSite
 from stock_watch import CALLS, Watch, repeat
+from support.admissions import Event, unadmitted
 from support.waiting import wait_until
 
+from ssgovern.model import Status
 from ssgovern.protocols.nacos.limits import NACOS_INATTENTIVE_MS
 
 pytestmark = pytest.mark.timeout(2400)
 
 _CALLS_IN_A_ROW = 20
 """After this many calls to one of two instances, the caller has left the other one."""
-_OUTAGES = "lost_majority all_restart restore"
-_FAULTS = f"killed paused cut_off full_disk large_packets {_OUTAGES}"
-ADMITTED = (
-    # Seata fails a transaction whose node or shard is unavailable.
-    ("alibaba boot2 starter starter070", _FAULTS, "transactions"),
-    # This release's health check reports the state of its connection.
-    ("boot2", _FAULTS, "down"),
-    # Curator deletes its instance and creates it again after every reconnection.
-    ("zookeeper", _FAULTS, "unlisted"),
-    # These libraries keep no list, and their health checks ask a node.
-    ("consul zookeeper", "all_restart restore", "lookups calls down"),
-    ("consul", "all_restart restore", "unlisted"),
-    # A node without a majority cannot resume a session that has instances.
-    ("zookeeper", "lost_majority", "lookups calls down"),
-    ("dns", "all_restart restore", "lookups"),
-    # Spring's load balancer caches its list for 35 s, and does not retry a call.
-    ("alibaba boot2 eureka consul zookeeper", "stop", "calls"),
-)
-"""Clients, columns, and the harm that the manual admits for them. Any other harm fails a test."""
 
 
 @pytest.fixture(scope="module")
@@ -71,10 +55,11 @@ def site(tmp_path_factory: pytest.TempPathFactory) -> Iterator[StockSite]:
 
 @contextmanager
 def column(site: StockSite, name: str, measured: list[str]) -> Iterator[None]:
-    """Report the harm during the block, and fail unless the manual admits it."""
+    """Report the harm during the block, and fail unless `support.admissions` covers it."""
     for watch in site.watches.values():
         watch.reset()
     print(f"{time.strftime('%T')} {name} begins")
+    began_s, site.repaired_s = time.monotonic(), []
     try:
         yield
     finally:
@@ -84,20 +69,24 @@ def column(site: StockSite, name: str, measured: list[str]) -> Iterator[None]:
         measured.append("\n".join([f"{name}: delay, failures; health check", *lines]))
         print(measured[-1])
     report(name, cells)
-    harm = {row: cell.harm for row, cell in cells.items()}
-    for clients, columns, kinds in ADMITTED:
-        if name in columns.split():
-            for row in harm.keys() & clients.split():
-                harm[row] -= set(kinds.split())
-    if "zookeeper" in harm and not site.watches["zookeeper"].has_failed_while_listed():
-        # The load balancer's cache may expire just while Curator has deleted the only instance.
-        harm["zookeeper"].discard("calls")
-    is_fault = name in _FAULTS.split()
-    if is_fault and "consul" in harm and site.watches["consul"].has_failed_in_one_moment():
-        # This client can fail a request that is pending when its node or the balancer hangs up.
-        harm["consul"] -= {"lookups", "calls", "down"}
+    harm = {row: harm_to(site, row, name, began_s) for row in rows}
     harmed = {row: (kinds, site.watches[row].errors) for row, kinds in harm.items() if kinds}
     assert not harmed, harmed
+
+
+def harm_to(site: StockSite, client: str, occasion: str, began_s: float) -> list[str]:
+    """Return the kinds of a client's failures that are beyond their bounds."""
+    failures_s = site.watches[client].failures_s.copy()
+    for kind, times_s in failures_s.items():
+        last_s = max(times_s) - max(site.repaired_s, default=began_s)
+        print(f"{occasion}: {client} {kind}: {len(times_s)}, the last {last_s:.0f} s after the end")
+    events_s: dict[Event, list[float]] = {
+        "repair": site.repaired_s,
+        # A node that is killed closes its connections by itself.
+        "switch": [began_s] * (occasion == "killed") + site.switches_s,
+        "gap": failures_s.get("unlisted", []),
+    }
+    return [*unadmitted(client, occasion, failures_s, events_s)]
 
 
 def test_the_least_rights_are_enough(site: StockSite) -> None:
@@ -156,8 +145,32 @@ def test_clients_leave_a_faulty_node(site: StockSite, fault: Fault, measured: li
             time.sleep(FAULT_S)
             site.until_none(Watch.behind)
             site.assert_guards_act()
+        site.repaired_s = [time.monotonic()]
         site.until_well()
         site.assert_guards_act()
+
+
+@pytest.mark.parametrize(
+    ("client", "occasion", "kind"),
+    [("eureka", "change", "reported_down"), ("zookeeper", "killed", "unlisted")],
+)
+def test_an_admission_hides_no_longer_fault(
+    site: StockSite, client: str, occasion: str, kind: str
+) -> None:
+    """A client that may leave its list for a moment must not do so for 20 s."""
+    if (process := site.processes.get(client)) is None:
+        pytest.skip(f"STOCK leaves out {client}")
+    [(group, instance)] = site.instances_of(process)
+    update = partial(site.registry.update, process.application.service, instance, group=group)
+    process.watch.reset()
+    update(status=Status.DOWN, any_owner=True)
+    try:
+        wait_until(lambda: len(process.watch.failures_s.get(kind, ())) > 40, seconds=WAIT_S_MAX)
+    finally:
+        update(status=Status.UP, any_owner=True)
+    site.repaired_s = [time.monotonic()]
+    assert kind in harm_to(site, client, occasion, 0.0)
+    site.until_well()
 
 
 def restart_python_if_doctor_names_it(site: StockSite, measured: list[str]) -> None:
@@ -178,6 +191,7 @@ def restart_python_if_doctor_names_it(site: StockSite, measured: list[str]) -> N
 
     wait_until(lambda: not is_behind() or is_named(), process.watch.behind, WAIT_S_MAX)
     if is_behind():
+        process.watch.failures_s["listeners"].append(time.monotonic())
         measured.append("Nacos's Python client lost its listeners; its delay includes a restart.")
         successor = site.start(process.application)
         successor.watch = process.watch
@@ -194,6 +208,7 @@ def test_clients_outlast_an_outage(site: StockSite, fault: Fault, measured: list
             fault(site, repairs)
             time.sleep(FAULT_S)
             site.assert_guards_act()
+        site.repaired_s = [time.monotonic()]
         site.change()
         restart_python_if_doctor_names_it(site, measured)
         site.until_well()
@@ -245,6 +260,7 @@ def test_a_stop_under_calls(site: StockSite, measured: list[str]) -> None:
     with column(site, "stop", measured):
         began_s = time.monotonic()
         site.stop(old)
+        site.repaired_s = [time.monotonic()]
         until_only_successors_answer(site, began_s)
         assert not [each.application.name for each in old if site.instances_of(each)]
         site.until_well()

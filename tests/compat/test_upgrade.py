@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import secrets
 import shlex
 import signal
 import subprocess
 import sys
 import tempfile
+import time
 from collections.abc import Container, Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -22,6 +24,7 @@ import pytest
 from install_spring import LAST_RELEASE
 from pages import ROOT
 from spring_programs import START_S, needs_spring
+from support.admissions import unadmitted
 from support.archives import extract
 from support.callees import HttpCallee
 from support.certificates import HERE, Papers, ca, now
@@ -51,16 +54,19 @@ with ssgovern.blocking.connect(timeout=100) as registry:
     sys.stdin.read()
 """
 STOCK = """
-import os, sys, ssgovern, uvicorn
+import os, sys, time, ssgovern, uvicorn
 from starlette.responses import PlainTextResponse
 port, ca = int(sys.argv[1]), os.environ["SS_GOVERN_TLS_CA"]
-# On a busy machine, a JVM's first response takes longer than the default of 5 s.
+# The test judges each call that would have failed with the default of 5 s.
 http = ssgovern.httpx.client(timeout=60)
 
 async def answer(scope, receive, send):
     if scope["type"] == "http":
         if scope["path"] == "/cart":
+            began_s = time.time()
             text = (await http.get("http://cart/")).raise_for_status().text
+            if time.time() - began_s > 5:
+                print("slow call at", began_s, flush=True)
         else:
             text = level.value
         await PlainTextResponse(text)(scope, receive, send)
@@ -247,6 +253,8 @@ class Shop:
 
     def __init__(self, system: System) -> None:
         self.system, self.port = system, free_port()
+        self.started_s: list[float] = []
+        """When each JVM has registered."""
         made = json.loads(system.run("access init --cluster --json"))
         papers, secret = Papers(system.root / "tls"), secrets.token_hex(32)
         # `doctor` reports a certificate that expires soon.
@@ -303,6 +311,7 @@ class Shop:
             spas_secretKey="unused",
         )
         system.until_said(f"cart-{name}", ": registered ")
+        self.started_s.append(time.time())
         return [cart, stock]
 
     async def publish(self, word: str) -> None:
@@ -391,6 +400,11 @@ def test_a_secured_system_upgrades_while_nodes_are_killed(tmp_path: Path) -> Non
             traffic.goes_on()
             wait_until(lambda: system.calls_counted() > counted > 0, seconds=120)
 
+        said = "".join(each.read_text() for each in tmp_path.glob("stock-*.log"))
+        slow_s = map(float, re.findall(r"slow call at (\S+)", said))
+        assert not unadmitted(
+            "spring", "upgrade", {"slow_calls": slow_s}, {"start": shop.started_s}
+        )
         assert system.versions() == {ssgovern.__version__}
         system.run("backup before.ssgb --verify")
         system.run("doctor")

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import itertools
-from collections import defaultdict
+import time
+from collections import Counter, defaultdict
 from functools import partial
 
 from install_telemetry import TOOLS
+from support.admissions import unadmitted
 
 from company.applications import PORTS, status_of
 from company.site import NODES, PROGRAMS, Part, eventually, expect
@@ -14,7 +16,6 @@ from company.site import NODES, PROGRAMS, Part, eventually, expect
 _PORTS = {**PORTS, "skywalking": 8007}
 _OURS = ("spring", "fastapi", "flask")
 _AGENTS = ("legacy", "skywalking")
-_NO_ROOM = (("spans", "storage"), ("logs", "storage"))
 
 
 class Telemetry(Part):
@@ -26,7 +27,7 @@ class Telemetry(Part):
     def start(self) -> None:
         site, self._numbers = self.site, itertools.count(700_001)
         self._sent: dict[str, list[str]] = defaultdict(list)
-        self._unseen: dict[str, list[str]] = defaultdict(list)
+        self._unseen: dict[str, dict[str, float]] = defaultdict(dict)
         site.start(
             "skywalking",
             f"sw-python run python {PROGRAMS}/with_skywalking.py",
@@ -49,8 +50,11 @@ class Telemetry(Part):
     def _fail_all(self) -> None:
         for service in _AGENTS:
             self._fail(service)
+        self._fail_ours()
+
+    def _fail_ours(self) -> None:
         for service in _OURS:
-            self._unseen[service].append(self._fail(service))
+            self._unseen[service][self._fail(service)] = time.monotonic()
 
     prepare = change = check_in_fault = _fail_all
 
@@ -58,39 +62,42 @@ class Telemetry(Part):
         groups = self.site.query("telemetry/breakdown", service=service, since="2h")["groups"]
         return sum(each["errors"] for each in groups if "/fail/" in each["name"])
 
-    def _check_records(self, service: str, *marks: str) -> None:
-        """One of the requests has its log line and its failed span, and no line is there twice."""
+    def _lacks(self, service: str, mark: str) -> str:
+        """Return `logs` or `spans` if a request lacks its record. Nothing may be there twice."""
         query = partial(self.site.query, since="2h")
         lines = query("telemetry/logs", service=service, text="declined", limit="1000")["logs"]
         traces = {each["body"].split()[-1]: each["trace_id"] for each in lines}
         assert len(traces) == len(lines), lines
-        found = [traces[each] for each in marks if each in traces]
-        assert found, f"{service} has lost the log line {marks}"
-        spans = query(f"telemetry/traces/{found[0]}")["spans"]
+        if mark not in traces:
+            return "logs"
+        failed = query("telemetry/traces", service=service, failed="true", limit="1000")["traces"]
+        if traces[mark] not in {each["trace_id"] for each in failed}:
+            return "spans"
+        spans = query(f"telemetry/traces/{traces[mark]}")["spans"]
         assert [(each["service"], each["failed"]) for each in spans] == [(service, True)], spans
+        return ""
 
-    def _dropped(self, service: str) -> int:
+    def _dropped(self, service: str) -> Counter[str]:
         """Return how many spans and lines the collector says that it had no room for."""
         [state] = self.site.query("telemetry/status")["collectors"]
-        own = (each for each in state["losses"] if each["service"] == service)
-        return sum(each["count"] for each in own if (each["what"], each["why"]) in _NO_ROOM)
+        own = (e for e in state["losses"] if (e["service"], e["why"]) == (service, "storage"))
+        return sum((Counter({each["what"]: each["count"]}) for each in own), Counter())
 
-    def _check_ours(self, service: str, marks: list[str]) -> None:
+    def _check_ours(self, service: str, sent_s: dict[str, float], repaired_s: float) -> None:
         """The disk is nearly full for a moment, both when it fills up and when it is emptied."""
-        errors = []
-        for mark in marks:
-            try:
-                self._check_records(service, mark)
-            except AssertionError as error:
-                errors.append(error)
-        admitted = self._dropped(service) if self.site.fault == "full_disk" else 0
-        assert len(errors) <= admitted, errors
+        lost_s = defaultdict(list)
+        for mark, at_s in sent_s.items():
+            if kind := self._lacks(service, mark):
+                lost_s[kind].append(at_s)
+        assert not unadmitted("reporters", self.site.fault, lost_s, {"repair": [repaired_s]})
+        dropped = self._dropped(service) if lost_s else Counter()
+        assert all(len(each) <= dropped[kind] for kind, each in lost_s.items()), (lost_s, dropped)
 
     def _check_agents(self, marks: dict[str, list[str]], before: dict[str, int]) -> None:
         for service in _AGENTS:
             marks[service].append(self._fail(service))
         for service in _AGENTS:
-            self._check_records(service, *marks[service])
+            assert not all(self._lacks(service, each) for each in marks[service]), service
             assert before[service] < self._counted(service) <= len(self._sent[service]), service
 
     def _metric(self) -> float:
@@ -98,11 +105,13 @@ class Telemetry(Part):
         return round(sum(each["lines"][0]["total"]["count"] for each in found["metrics"]), 3)
 
     def check_repaired(self) -> None:
+        repaired_s = time.monotonic()
         for service in _OURS:
             expect(partial(self._counted, service), len(self._sent[service]))
         before = {service: self._counted(service) for service in _AGENTS}
         eventually(partial(self._check_agents, defaultdict(list), before))
-        unseen, self._unseen = self._unseen, defaultdict(list)
-        for service, marks in unseen.items():
-            eventually(partial(self._check_ours, service, marks))
+        self._fail_ours()
+        unseen, self._unseen = self._unseen, defaultdict(dict)
+        for service, sent_s in unseen.items():
+            eventually(partial(self._check_ours, service, sent_s, repaired_s))
         expect(self._metric, len(self._sent["spring"]))
