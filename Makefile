@@ -71,7 +71,7 @@ test-site: venv-dev ## The manual's site, its links and its search
 oldest: venv-oldest ## Test the SDK with the oldest libraries that it allows
 	@scripts/test.sh oldest
 
-compat: venv-dev ## Test with other projects' real clients and servers; needs Java, Go and Node.js
+compat: venv-dev ## Test with other projects' real clients and servers, and resume; needs Java, Go and Node.js
 	@AREA=$(AREA) scripts/compat.sh $(ARGS)
 
 test-image: venv-dev ## Run the compose files on Docker, and the chart on three kubelets; needs root

@@ -1,6 +1,7 @@
 """Print the test files of an area of the product, for `make check AREA=NAME`.
 
 A file belongs to every area whose pattern matches at the start of a word in its path.
+`make compat` also asks here which tests a changed file can touch.
 """
 
 from __future__ import annotations
@@ -47,13 +48,53 @@ AREAS = {
     "packaging": "install|image|release.py|extras|extension|new_registry|tutorials|unit/test_"
     "|figures",
 }
+_WHOLE_SYSTEMS = re.compile("company_faults|stock_|tls_recipes|upgrade")
+_UNTESTED = re.compile(
+    r"tests/(unit|sim|scenarios|property|conformance|typed)/|tests/compat/causes"
+    r"|src/ssgovern/sim/|benchmarks/figures/|docs/design/|\.github/"
+    r"|(ARCHITECTURE|CHANGELOG|CONTRIBUTING|GLOSSARY|SECURITY)\.md"
+)
+"""The files that no test of `make compat` reads."""
+_CONFINED = {
+    "src/ssgovern/protocols/consul/": "consul bridges",
+    "src/ssgovern/protocols/dns/": "dns consul",
+    "src/ssgovern/protocols/eureka/": "eureka bridges",
+    "src/ssgovern/protocols/seata/": "transactions",
+    "src/ssgovern/protocols/sentinel/": "sentinel rules spring",
+    "src/ssgovern/protocols/spring_config/": "spring configuration",
+    "src/ssgovern/protocols/zookeeper/": "zookeeper bridges",
+    "src/ssgovern/bridges/": "bridges nacos",
+    "src/ssgovern/capabilities/transactions/": "transactions",
+    "src/ssgovern/capabilities/rollouts/": "rollouts spring gateway",
+    "src/ssgovern/collector/": "telemetry rollouts spring gateway console",
+    "src/ssgovern/gateway/": "gateway rules rollouts telemetry",
+    "java/": "spring rules rollouts telemetry gateway nacos cluster",
+    "deploy/helm/": "bridges packaging",
+}
+"""The areas that a change in a folder can touch, beside the tests of whole systems."""
+
+
+def _is_in(area: str, test_file: str) -> bool:
+    return re.search(f"(?<![a-z])({AREAS[area]})", test_file) is not None
+
+
+def can_touch(changed: str, test_file: str) -> bool:
+    """Whether a change to a file may alter the result of a test of `make compat`."""
+    if _UNTESTED.match(changed):
+        return changed == test_file
+    if other := re.match(r"tests/.*/(test_\w+)\.py", changed):
+        source = path.read_text("utf-8") if (path := ROOT / test_file).exists() else ""
+        return changed == test_file or f"from {other[1]} import" in source
+    for folder, areas in _CONFINED.items():
+        if changed.startswith(folder) and not _WHOLE_SYSTEMS.search(test_file):
+            return any(_is_in(each, test_file) for each in areas.split())
+    return True
 
 
 def files_of(area: str) -> list[str]:
     """Return the area's test files, relative to the repository's root."""
-    words = re.compile(f"(?<![a-z])({AREAS[area]})")
     paths = (each.relative_to(ROOT).as_posix() for each in ROOT.glob("tests/**/test_*.py"))
-    return sorted(each for each in paths if words.search(each))
+    return sorted(each for each in paths if _is_in(area, each))
 
 
 def main() -> None:

@@ -2,6 +2,7 @@
 # `make compat`: install the programs of examples/clients in .compat/, and test them.
 # Arguments go to pytest, and AREA selects the tests of one area. Without either, the long trials
 # that `make test-all` leaves out run too, and WORKERS files run at a time.
+# Tests that have passed on this code are left out, unless an argument is --again.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
@@ -27,15 +28,16 @@ workers=${WORKERS:-2}
 is_whole=false
 [ -n "${AREA:-}" ] || [ $# != 0 ] || is_whole=true
 failed=()
+attempts=--attempts=.reports/compat/attempts.jsonl
 
 if $is_whole; then
     echo "==> compat: long trials with real processes"
-    .venv/bin/pytest -q --stage=long -n "$workers" --dist loadfile \
+    .venv/bin/pytest -q --stage=long $attempts -n "$workers" --dist loadfile \
         --junitxml=.reports/compat/long.xml tests/integration tests/console || failed+=(long.xml)
 fi
 
 # shellcheck disable=SC2206
-tests=(.venv/bin/pytest -v --junitxml=.reports/compat/compat.xml $files "$@")
+tests=(.venv/bin/pytest -v $attempts --junitxml=.reports/compat/compat.xml $files "$@")
 
 if scripts/isolated.sh true 2>/dev/null; then
     echo "==> compat: tests, in network namespaces; the programs' output is in .compat/logs/"

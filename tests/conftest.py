@@ -19,7 +19,7 @@ from hypothesis import HealthCheck, settings
 
 from ssgovern.sdk.client.connecting.introduction import PROCESS_SERVICE
 
-pytest_plugins = ["support.failures", "support.stages"]
+pytest_plugins = ["support.attempts", "support.failures", "support.stages"]
 
 # Many container images turn the bytecode cache off. Every node and command that a test starts
 # would then compile the whole package again, which more than doubles its start-up time.
