@@ -1,68 +1,44 @@
-"""Generates the reference of limits from the constants in each `limits.py` and their docstrings."""
+"""Generates the page of limits in both languages, from limits.toml and the values in the code."""
 
 from __future__ import annotations
 
-import ast
 import importlib
-import re
+import tomllib
 from collections.abc import Iterator
-from itertools import groupby
 from pathlib import Path
-from typing import NamedTuple
 
-from manual.tables import plain, table
+from manual.tables import table
 
-_SOURCE = Path(__file__).resolve().parents[2] / "src"
-_SECTION = re.compile(r"# --- (.+?) -+")
-_TITLE = re.compile(r"The (?:main )?limits (?:and \w+ )?of (?:the )?([^.]+)\.")
+LISTED = tomllib.loads(Path(__file__).with_suffix(".toml").read_text("utf-8"))
+_PLACES = "reference/limits.md", "../zh/reference/limits.md"
+_HEADS = ("Limit", "Value", "Beyond it"), ("上限", "数值", "超出之后")
+_RAISE = "Raise `{}`", "调高 `{}`"
 _BYTES = ((1 << 30, "GiB"), (1 << 20, "MiB"), (1 << 10, "KiB"), (1, "bytes"))
 _MS = ((86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1_000, "s"), (1, "ms"))
 
 
-class Limit(NamedTuple):
-    """A constant of a `limits.py`."""
-
-    section: str
-    name: str
-    value: float
-    meaning: str
-
-
 def pages() -> dict[str, str]:
-    """Return the page, with a table for each section of each module."""
-    paths = [_SOURCE / "ssgovern/limits.py", *sorted(_SOURCE.glob("ssgovern/*/**/limits.py"))]
-    return {"reference/limits.md": "".join(map(_module_text, paths))}
+    """Return each language's page, by its path from the English manual."""
+    return {place: "".join(_sections(language)) for language, place in enumerate(_PLACES)}
 
 
-def _module_text(path: Path) -> str:
-    source = path.read_text("utf-8")
-    # The proxy's file of this name compiles `limit` rules, and its docstring begins otherwise.
-    title = _TITLE.match(ast.get_docstring(ast.parse(source)) or "")
-    if title is None:
-        return ""
-    module = importlib.import_module(".".join(path.relative_to(_SOURCE).with_suffix("").parts))
-    parts = [f"## {_capitalized(title[1])}\n\n"]
-    for section, limits in groupby(limits_in(source, vars(module)), lambda each: each.section):
-        if section:
-            parts.append(f"### {_capitalized(section)}\n\n")
-        rows = ((f"`{e.name}`", with_unit(e.name, e.value), plain(e.meaning)) for e in limits)
-        parts.append(table(("Name", "Value", "Meaning"), rows))
-    return "".join(parts)
+def _sections(language: int) -> Iterator[str]:
+    for section in LISTED["section"]:
+        rows = (
+            (names[language], _value_of(constant), _beyond(key, language))
+            for constant, *names, key in section["rows"]
+        )
+        yield f"## {section['title'][language]}\n\n{table(_HEADS[language], rows)}"
 
 
-def limits_in(source: str, values: dict[str, float]) -> Iterator[Limit]:
-    """Yield a module's constants in order, each with the docstring that follows it."""
-    lines, body = source.splitlines(), ast.parse(source).body
-    for statement, following in zip(body, [*body[1:], None], strict=True):
-        if not isinstance(statement, ast.Assign):
-            continue
-        sections = [m[1] for line in lines[: statement.lineno] if (m := _SECTION.fullmatch(line))]
-        meaning = ""
-        if isinstance(following, ast.Expr) and isinstance(following.value, ast.Constant):
-            meaning = str(following.value.value)
-        for target in ast.walk(statement.targets[0]):
-            if isinstance(target, ast.Name):
-                yield Limit(sections[-1] if sections else "", target.id, values[target.id], meaning)
+def _beyond(key: str, language: int) -> str:
+    return _RAISE[language].format(key) if "." in key else LISTED["beyond"][key][language]
+
+
+def _value_of(constant: str) -> str:
+    *package, name = constant.split(".")
+    module = importlib.import_module(".".join(["ssgovern", *package, "limits"]))
+    return with_unit(name, getattr(module, name))
 
 
 def with_unit(name: str, value: float) -> str:
@@ -80,7 +56,3 @@ def with_unit(name: str, value: float) -> str:
 def _in_largest_unit(value: float, units: tuple[tuple[int, str], ...]) -> str:
     size, unit = next(each for each in units if value % each[0] == 0)
     return f"{int(value // size):,} {unit}"
-
-
-def _capitalized(text: str) -> str:
-    return text[0].upper() + text[1:]

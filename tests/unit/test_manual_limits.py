@@ -2,19 +2,16 @@
 
 from __future__ import annotations
 
+import ast
 import importlib
+import re
+from itertools import zip_longest
 from pathlib import Path
 from types import ModuleType
 
 import pytest
 
 ROOT = Path(__file__).parents[2]
-SOURCE = '''"""The limits of a test."""
-FIRST_MAX = 1
-# --- later ones ----------
-SECOND_MAX, THIRD_MAX = 2, 3
-"""Both of these."""
-'''
 
 
 @pytest.fixture
@@ -22,16 +19,6 @@ def generator(monkeypatch: pytest.MonkeyPatch) -> ModuleType:
     """Import the generator as `make site` does."""
     monkeypatch.syspath_prepend(ROOT / "scripts")
     return importlib.import_module("manual.limits")
-
-
-def test_a_constant_gets_its_section_and_its_docstring(generator: ModuleType) -> None:
-    """A docstring belongs to the assignment just before it, and to no earlier one."""
-    values = {"FIRST_MAX": 1, "SECOND_MAX": 2, "THIRD_MAX": 3}
-    assert list(generator.limits_in(SOURCE, values)) == [
-        ("", "FIRST_MAX", 1, ""),
-        ("later ones", "SECOND_MAX", 2, "Both of these."),
-        ("later ones", "THIRD_MAX", 3, "Both of these."),
-    ]
 
 
 @pytest.mark.parametrize(
@@ -53,21 +40,20 @@ def test_a_value_is_shown_exactly(
     assert generator.with_unit(name, value) == shown
 
 
-def test_the_page_has_every_limit(generator: ModuleType) -> None:
-    """A `limits.py` must begin with "The limits of ...", or the page would leave it out."""
+def test_the_page_has_the_code_s_values_and_real_settings(generator: ModuleType) -> None:
+    """A limit that capped a Spring fleet was once lost among the internal constants."""
     page = generator.pages()["reference/limits.md"]
+    assert "| An item's content | 512 KiB | Refused |" in page
+    assert "Spring starter | 12,000 | Raise `limits.polling_programs_max` |" in page
+    settings = (ROOT / "docs/en/reference/settings.md").read_text("utf-8")
+    for name in re.findall("Raise (`.*`)", page):
+        assert f"| {name} |" in settings
+
+
+def test_every_constant_has_a_meaning() -> None:
+    """The internal bounds are explained only in the code, by a docstring after each."""
     for path in (ROOT / "src").glob("ssgovern/**/limits.py"):
-        if path.parent.name == "compiling":
-            continue
-        name = ".".join(path.relative_to(ROOT / "src").with_suffix("").parts)
-        for constant in filter(str.isupper, vars(importlib.import_module(name))):
-            assert f"| `{constant}` |" in page, path
-    assert "| `CONFIG_CONTENT_BYTES_MAX` | 512 KiB | Size of the content of one version" in page
-
-
-def test_every_row_has_a_meaning(generator: ModuleType) -> None:
-    """Each constant needs a docstring directly after it, or its row shows only a number."""
-    lines = generator.pages()["reference/limits.md"].splitlines()
-    rows = [line.strip("|").split("|", 2) for line in lines if line.startswith("| `")]
-    assert rows
-    assert [name.strip(" `") for name, _, meaning in rows if not meaning.strip()] == []
+        body = [] if path.parent.name == "compiling" else ast.parse(path.read_text("utf-8")).body
+        for statement, following in zip_longest(body, body[1:]):
+            if isinstance(statement, ast.Assign):
+                assert isinstance(following, ast.Expr), (path, statement.lineno)
