@@ -8,15 +8,16 @@ import pytest
 from support.maturity import DOCS, LINK, maturity_tables
 
 
-@pytest.mark.parametrize("language", ["en", "zh"])
-def test_each_stable_row_names_tests_that_exist(language: str) -> None:
-    """A test cannot be renamed or deleted while the page names it as evidence."""
-    rows = maturity_tables(language).stable
+def test_each_stable_row_names_tests_that_exist() -> None:
+    """A test cannot be renamed or deleted while a row names it as evidence."""
+    lines = (DOCS / "contributing/evidence.md").read_text("utf-8").splitlines()
+    rows = [each.split("|")[1:-1] for each in lines if each.startswith("|")][2:]
     assert rows
-    for feature, _, tests in rows:
+    for (stable, _), (feature, _, tests) in zip(maturity_tables("en").stable, rows, strict=True):
+        assert LINK.sub(r"\1", stable) == LINK.sub(r"\1", feature)
         assert LINK.search(tests), f"{feature} names no test"
         for name, path in LINK.findall(tests):
-            source = (DOCS / language / "reference" / path).read_text("utf-8")
+            source = (DOCS / "contributing" / path).read_text("utf-8")
             assert name in re.findall(r"^def (test_\w+)\(", source, re.M), path
 
 
@@ -30,7 +31,7 @@ def test_each_preview_has_a_page_and_a_reason(language: str) -> None:
 
 
 def test_both_languages_give_the_same_maturities() -> None:
-    """Each row links to the same pages and test files as its translation."""
+    """Each row links to the same pages as its translation."""
 
     def links(row: list[str]) -> list[str]:
         return sorted(path for _, path in LINK.findall("".join(row)))
