@@ -25,6 +25,7 @@ CHART = ROOT / "deploy/helm/ss-govern"
 IMAGE = "image.repository=registry.example/ss-govern"
 ZONES = {f"host-{number}": zone for number, zone in enumerate("aaabbc")}
 WAIT_S = 400.0
+MANAGER = "system:kube-controller-manager"
 _CONTROLLERS = (
     "deployment,replicaset,statefulset,endpointslice,serviceaccount,disruption,garbagecollector,"
     "persistentvolume-binder,pvc-protection"
@@ -61,7 +62,10 @@ class ControlPlane:
 
     def start(self) -> None:
         subprocess.run(["openssl", "genrsa", "-out", self._folder / "sa.key", "2048"], check=True)
-        (self._folder / "tokens.csv").write_text(f"{self._token},admin,1,system:masters\n")
+        # All controllers are one user, as without --use-service-account-credentials.
+        users = {self._token: "admin", (own := secrets.token_hex(16)): MANAGER}
+        lines = (f"{token},{user},{user},system:masters\n" for token, user in users.items())
+        (self._folder / "tokens.csv").write_text("".join(lines))
         peer = f"http://127.0.0.1:{free_port()}"
         self._spawn(
             "etcd",
@@ -70,7 +74,8 @@ class ControlPlane:
             *(f"--listen-peer-urls={peer}", f"--initial-advertise-peer-urls={peer}"),
         )
         self._start_api_server()
-        client = (f"--kubeconfig={self.kubeconfig}", "--secure-port=0", "--leader-elect=false")
+        kubeconfig = self.kubeconfig_of({"token": own}, "default")
+        client = (f"--kubeconfig={kubeconfig}", "--secure-port=0", "--leader-elect=false")
         self._spawn("kube-controller-manager", *client, f"--controllers={_CONTROLLERS}")
         self._spawn("kube-scheduler", *client)
         room = {"cpu": "64", "memory": "256Gi", "pods": "110"}

@@ -12,13 +12,24 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import ExitStack
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import httpx
 import pytest
 import yaml
-from control_plane import BIN, CHART, IMAGE, WAIT_S, ZONES, ControlPlane, control_plane, render
+from control_plane import (
+    BIN,
+    CHART,
+    IMAGE,
+    MANAGER,
+    WAIT_S,
+    ZONES,
+    ControlPlane,
+    control_plane,
+    render,
+)
 from support.certificates import Papers
 from support.forked import run_forked
 from support.hosts import Hosts
@@ -216,6 +227,28 @@ def test_the_guard_follows_the_nodes(plane: ControlPlane, tmp_path: Path) -> Non
         follows_readiness()
         nodes[0].terminate()
         assert nodes[0].wait(WAIT_S) == 0
+
+
+def test_the_guard_holds_a_controller_without_an_account_of_its_own(plane: ControlPlane) -> None:
+    """Regression: it matched nothing then. It must not hold the removal of the release."""
+    here = plane.namespace("one-user")
+    here.run(f"{INSTALL},updateGuard=true,zoneLookup=true")
+    pods = here.roll_out(3)
+    # A node would set this mark. The budget is no guide after a test has deleted the policies.
+    here.run("kubectl annotate pods --all ss-govern/may-stop=false")
+    here.report("ss-govern-0", is_ready=False)
+    path, manager = f"{here.core}/pods/ss-govern-2?dryRun=All", {"Impersonate-User": MANAGER}
+    manager["Impersonate-Group"] = "system:masters"
+    attempt = partial(plane.http.delete, path, headers=manager)
+    wait_until(lambda: "another node is down" in attempt().text, lambda: attempt().text[:600])
+
+    here.run(f"{UPGRADE} --set zoneLookup=false")
+    events = partial(here.run, "kubectl get events --field-selector reason=FailedDelete")
+    wait_until(lambda: "another node is down" in events(), events)
+    assert here.pods()["ss-govern-2"]["metadata"]["uid"] == pods["ss-govern-2"]["metadata"]["uid"]
+
+    here.run("helm uninstall ss-govern")
+    wait_until(lambda: all("deletionTimestamp" in e["metadata"] for e in here.pods().values()))
 
 
 def test_gateways_and_collectors_spread_over_zones(plane: ControlPlane) -> None:

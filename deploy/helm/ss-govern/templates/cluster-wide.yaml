@@ -35,7 +35,12 @@ spec:
       - {apiGroups: [""], apiVersions: [v1], operations: [DELETE], resources: [pods]}
   matchConditions:
     - name: by-the-statefulset
-      expression: request.userInfo.username == 'system:serviceaccount:kube-system:statefulset-controller'
+      # Without --use-service-account-credentials, all controllers are one user. Those that remove
+      # a release or a namespace name a propagation policy, and must not be held.
+      expression: >-
+        request.userInfo.username == 'system:serviceaccount:kube-system:statefulset-controller' ||
+        request.userInfo.username == 'system:kube-controller-manager' &&
+        !has(request.options.propagationPolicy)
     - name: of-a-ready-pod
       expression: >-
         has(oldObject.status.conditions) &&
