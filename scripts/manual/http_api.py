@@ -22,6 +22,8 @@ _TOPICS = {
     "Cluster": "",
 }
 """An operation is on the first page whose expression its path contains."""
+_WITH_RESPONSES = ("Registry", "Configuration")
+"""Programs without an SDK read these. For other responses, the manual refers to a node's page."""
 
 _Schema = Mapping[str, Any]
 
@@ -33,29 +35,44 @@ def pages() -> dict[str, str]:
     for operation in OPERATIONS:
         topic = next(name for name, each in _TOPICS.items() if re.search(each, operation.path))
         topics.setdefault(topic, []).append(operation)
-    found, listed = {}, ""
+    found, listed, schemas = {}, "", document["components"]["schemas"]
+    named: set[str] = set()
     for topic, operations in topics.items():
         page = f"http/{topic.lower()}.md"
-        parts = (_section(e, document["paths"][e.path][e.method.lower()]) for e in operations)
+        parts = []
+        for operation in operations:
+            described = document["paths"][operation.path][operation.method.lower()]
+            messages = {"Body": described.get("requestBody")}
+            if topic in _WITH_RESPONSES:
+                messages["Response"] = described["responses"]["200"]
+            if "/following/" in operation.path:
+                messages.clear()
+            _add_named(messages, schemas, named)
+            parts.append(_section(operation, described, messages))
         found[f"reference/{page}"] = f"# {topic}\n\n{''.join(parts)}"
         rows = ((f"[{e.id}]({page}#{e.id.lower()})", plain(e.summary)) for e in operations)
         listed += f"## {topic}\n\n{table(('Operation', 'Purpose'), rows)}"
-    bodies = "".join(_bodies(document["components"]["schemas"]))
+    bodies = "".join(_bodies({name: each for name, each in schemas.items() if name in named}))
     return found | {
         "reference/http/bodies.md": f"# Bodies\n\n{bodies}",
         "reference/http.md": listed,
     }
 
 
-def _section(operation: Operation, described: _Schema) -> str:
+def _add_named(part: object, schemas: Mapping[str, _Schema], named: set[str]) -> None:
+    """Add the schemas that a part of the document names, directly or through other schemas."""
+    for name in re.findall(r'"#/components/schemas/([^"]+)"', json.dumps(part)):
+        if name not in named:
+            named.add(name)
+            _add_named(schemas[name], schemas, named)
+
+
+def _section(operation: Operation, described: _Schema, messages: _Schema) -> str:
     rights = filter(None, (operation.action, operation.other_action))
     facts = [f"{plain(operation.summary)}.", f"Right: {' or '.join(f'`{e}`' for e in rights)}."]
     if operation.action_as_owner:
         facts.append(f"With the instance's lease: `{operation.action_as_owner}`.")
-    for label, message in (
-        ("Body", described.get("requestBody")),
-        ("Response", described["responses"]["200"]),
-    ):
+    for label, message in messages.items():
         if message:
             facts.append(f"{label}: {_type_of(message['content']['application/json']['schema'])}.")
     facts.append(f"Statuses: {', '.join(sorted(described['responses']))}.")

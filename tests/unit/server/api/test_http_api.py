@@ -563,6 +563,8 @@ def test_the_reference_page_is_complete(site: Site) -> None:
     for operation in OPERATIONS:
         assert f"<article id={operation.id}>" in page.text
         assert operation.path in page.text
+    for nested in re.findall(r"<td class=quiet>(?:list of |map of )?([A-Z]\w+)", page.text):
+        assert f"<h2>{nested}</h2>" in page.text
     assert not re.search(r"<script|<img|<link|https?://|style=|\son\w+=", page.text)
     style = re.search(r"<style>(.*?)</style>", page.text, re.S)
     assert style is not None

@@ -10,6 +10,7 @@ import base64
 import hashlib
 from collections.abc import Iterable
 from html import escape
+from typing import Any
 
 from pydantic import BaseModel
 
@@ -19,6 +20,8 @@ from ssgovern.server.api.http.problems import STATUSES
 from ssgovern.version import __version__
 
 REFERENCE_PATH = "/docs"
+
+_Schema = dict[str, Any]
 
 _STYLE = """
 :root{color-scheme:light dark;--line:#8884;--quiet:#595959;--get:#074;--change:#850;--remove:#b22}
@@ -46,7 +49,9 @@ def reference_policy() -> str:
 
 def reference_page(operations: Iterable[Operation]) -> bytes:
     """Render the API reference page as HTML."""
-    described = list(operations)
+    described, types = list(operations), dict[str, _Schema]()
+    articles = [_article(each, types) for each in described]
+    articles += (_type_article(name, types[name]) for name in sorted(types))
     links = " ".join(f'<a href="#{each.id}">{escape(each.id)}</a>' for each in described)
     return (
         "<!doctype html><html lang=en><head><meta charset=utf-8>"
@@ -58,29 +63,41 @@ def reference_page(operations: Iterable[Operation]) -> bytes:
         "<code>code</code>. Where access is controlled, send "
         "<code>Authorization: Bearer …</code>. For programs: "
         f'<a href="{DOCUMENT_PATH}">OpenAPI 3.1</a>.</p>'
-        f"<nav>{links}</nav>{''.join(map(_article, described))}</body></html>"
+        f"<nav>{links}</nav>{''.join(articles)}</body></html>"
     ).encode()
 
 
-def _article(operation: Operation) -> str:
+def _article(operation: Operation, types: dict[str, _Schema]) -> str:
+    """Describe an operation, and add the types that its fields name to `types`."""
+
+    def fields(title: str, model: type[BaseModel]) -> str:
+        types.update((schema := model.model_json_schema()).get("$defs", {}))
+        return _fields(title, schema)
+
     head = (
         f"<article id={operation.id}><h2><span class={operation.method}>{operation.method}</span> "
         f"<code>{escape(operation.path)}</code></h2><p>{escape(operation.summary)}. "
         f"<span class=quiet>Takes the right to {_right(operation)}.</span></p>"
     )
-    parts = [head, _fields("Parameters", operation.query)]
+    parts = [head, fields("Parameters", operation.query)]
     if operation.headers:
         rows = [(name, "string", HEADERS[name].description) for name in operation.headers]
         parts.append(_table("Headers", rows))
     if operation.body is not None:
-        parts.append(_fields("Body", operation.body))
-    parts.append(_fields("Answer", operation.answer))
+        parts.append(fields("Body", operation.body))
+    parts.append(fields("Answer", operation.answer))
     errors = ", ".join(
         f"{STATUSES[error]} <code>{error.name.lower()}</code> ({int(error)})"
         for error in operation.all_errors
     )
     parts.append(f"<p class=quiet>Errors: {errors}</p></article>")
     return "".join(parts)
+
+
+def _type_article(name: str, schema: _Schema) -> str:
+    body = _fields("Fields", schema) or f"<p class=quiet>{escape(_type_of(schema))}</p>"
+    head = f"<h2>{escape(name)}</h2><p>{escape(schema.get('description', ''))}</p>"
+    return f"<article>{head}{body}</article>"
 
 
 def _right(operation: Operation) -> str:
@@ -92,8 +109,7 @@ def _right(operation: Operation) -> str:
     return right
 
 
-def _fields(title: str, model: type[BaseModel]) -> str:
-    schema = model.model_json_schema()
+def _fields(title: str, schema: _Schema) -> str:
     required = schema.get("required", [])
     rows = [
         (
@@ -106,7 +122,7 @@ def _fields(title: str, model: type[BaseModel]) -> str:
     return _table(title, rows) if rows else ""
 
 
-def _type_of(field: dict[str, object]) -> str:
+def _type_of(field: _Schema) -> str:
     """Return a short description of a field's type."""
     if "$ref" in field:
         return str(field["$ref"]).rpartition("/")[2]
@@ -119,6 +135,9 @@ def _type_of(field: dict[str, object]) -> str:
     items = field.get("items")
     if isinstance(items, dict):
         return f"list of {_type_of(items)}"
+    values = field.get("additionalProperties")
+    if isinstance(values, dict):
+        return f"map of {_type_of(values)}"
     return str(field.get("type", "any"))
 
 

@@ -373,8 +373,13 @@ class HttpApp:
         return (
             200,
             {**_REVALIDATE, **response_headers, "content-security-policy": reference_policy()},
-            reference_page(OPERATIONS),
+            _reference_html(),
         )
+
+
+@cache
+def _reference_html() -> bytes:
+    return reference_page(OPERATIONS)
 
 
 @cache
