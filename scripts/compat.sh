@@ -21,6 +21,7 @@ export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1"
 .venv/bin/python tests/compat/install_spring_config.py
 .venv/bin/python tests/compat/install_spring_field.py
 .venv/bin/python tests/compat/install_spring_shop.py
+.venv/bin/python tests/compat/install_spring_alibaba.py
 .venv/bin/python tests/compat/install_tls.py
 .venv/bin/python tests/compat/install_stock.py
 

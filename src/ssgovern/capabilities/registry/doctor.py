@@ -1,11 +1,11 @@
-"""`doctor`'s check for instances that registered an address which callers cannot reach."""
+"""`doctor`'s checks of instances: unreachable addresses, and starts without configuration."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
 from functools import partial
 
-from ssgovern.cli.doctor.visit import DoctorVisit, ask_every_primary
+from ssgovern.cli.doctor.visit import DoctorVisit, ask_every_primary, stored_instances
 from ssgovern.model.hosts import is_loopback
 from ssgovern.model.names import GATEWAYS_GROUP, SYSTEM_NAMESPACE
 from ssgovern.server.health.findings import Finding
@@ -13,9 +13,36 @@ from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
 _SHOWN_MAX = 10
+_MISSING_CONFIG = "ssg-missing-config"
+"""The key in the metadata by which the Spring starter reports that it lacks Nacos's items."""
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
+    """Yield the findings of both checks."""
+    for each in (_on_loopback, _without_configuration):
+        async for finding in each(visit):
+            yield finding
+
+
+async def _without_configuration(visit: DoctorVisit) -> AsyncIterator[Finding]:
+    services = [
+        f"{registry.namespace}/{service.service}"
+        for registry in visit.namespaces
+        for service in await registry.services()
+        if any(_MISSING_CONFIG in e.metadata for e in await stored_instances(registry, service.key))
+    ]
+    if services:
+        yield Finding(
+            "missing-config",
+            "warning",
+            "Spring applications run without the configuration that they request from Nacos's"
+            " client, which they no longer have",
+            "write the spring.config.import that the error at the start of their logs names.",
+            ", ".join(sorted(services)[:_SHOWN_MAX]),
+        )
+
+
+async def _on_loopback(visit: DoctorVisit) -> AsyncIterator[Finding]:
     """Name services with an instance on a loopback address. One page of each node is a sample."""
     if not visit.spans_machines:
         return

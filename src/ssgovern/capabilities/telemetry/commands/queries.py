@@ -261,6 +261,23 @@ def _print_traces(traces: Sequence[Document]) -> None:
         click.echo(visible(f"{head}  {service}: {name}{tail}"))
 
 
+def nested(spans: list[Document]) -> list[tuple[Document, int]]:
+    """Return each span with its depth, after its parent, whose clock may be ahead of its own."""
+    children: dict[str, list[Document]] = {each["span_id"]: [] for each in spans}
+    roots: list[Document] = []
+    for each in spans:
+        children.get(each["parent_id"], roots).append(each)
+    placed: dict[int, tuple[Document, int]] = {}
+    # No root leads to the spans whose parents form a cycle.
+    stack = [(each, 0) for each in reversed([*roots, *spans])]
+    while stack:
+        span, depth = stack.pop()
+        if id(span) not in placed:
+            placed[id(span)] = span, depth
+            stack += [(each, depth + 1) for each in reversed(children.pop(span["span_id"], []))]
+    return list(placed.values())
+
+
 def _span(span: Document, depth: int) -> list[str]:
     inner = span.get("failed_in")
     failed = "yes" if span["failed"] else f"in {inner}" if inner else ""
@@ -274,12 +291,10 @@ async def trace(target: Target, /, **given: object) -> None:
     """Show the spans and logs of a trace."""
 
     def show(answer: Document) -> None:
-        depths: dict[str, int] = {}
         rows = []
-        for span in answer["spans"]:
-            depth = depths[span["span_id"]] = min(depths.get(span["parent_id"], -1) + 1, 20)
+        for span, depth in nested(answer["spans"]):
             start = _duration(span["start_us"] - answer["spans"][0]["start_us"])
-            rows.append([start, *_span(span, depth)])
+            rows.append([start, *_span(span, min(depth, 20))])
         _table(("START", "SERVICE", "SPAN", "DURATION", "FAILED"), rows)
         _print_logs(answer["logs"], names_trace=False)
 

@@ -1,11 +1,13 @@
 package io.ssgovern.spring;
 
+import io.ssgovern.spring.clients.DefaultFeignFallbacks;
 import io.ssgovern.spring.clients.FeignExternalCalls;
 import io.ssgovern.spring.clients.FeignHook;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.settings.ConditionalOnFeature;
 import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Libraries;
+import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
 import org.springframework.context.annotation.Bean;
@@ -21,6 +23,11 @@ class FeignConfiguration {
     @ConditionalOnFeature(Feature.TIMEOUTS_AND_RETRIES)
     FeignAttempts ssGovernFeignAttempts() {
       return new FeignAttempts();
+    }
+
+    @Bean
+    DefaultFeignFallbacks ssGovernDefaultFeignFallbacks(ListableBeanFactory beans) {
+      return new DefaultFeignFallbacks(beans);
     }
 
     @Bean

@@ -3,6 +3,7 @@ package io.ssgovern.spring;
 import io.ssgovern.spring.clients.FeignFallbacks;
 import io.ssgovern.spring.messages.KafkaLanes;
 import io.ssgovern.spring.messages.RabbitLanes;
+import io.ssgovern.spring.messages.RocketLanes;
 import io.ssgovern.spring.methods.GuardedBeans;
 import io.ssgovern.spring.settings.ConditionalOnFeature;
 import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
@@ -79,5 +80,12 @@ public class GuardsAutoConfiguration {
   @ConditionalOnClass(name = "org.springframework.amqp.rabbit.core.RabbitTemplate")
   static RabbitLanes ssGovernRabbitLanes(ListableBeanFactory beans, Environment environment) {
     return new RabbitLanes(beans, environment);
+  }
+
+  @Bean
+  @ConditionalOnFeature(Feature.FULL_MODE)
+  @ConditionalOnClass(name = "org.apache.rocketmq.spring.core.RocketMQTemplate")
+  static RocketLanes ssGovernRocketLanes(ListableBeanFactory beans, Environment environment) {
+    return new RocketLanes(beans, environment);
   }
 }

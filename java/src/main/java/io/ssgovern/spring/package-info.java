@@ -2,7 +2,8 @@
  * The starter's public interface, and the entry points by which Spring, Dubbo and Feign load it.
  *
  * <p>Applications use {@link io.ssgovern.spring.Guarded}, {@link io.ssgovern.spring.CallFallback},
- * {@link io.ssgovern.spring.CallRefusedException}, {@link io.ssgovern.spring.Lanes} and {@link
+ * {@link io.ssgovern.spring.CallRefusedException}, {@link io.ssgovern.spring.DefaultFeignFallback},
+ * {@link io.ssgovern.spring.ItemChangedEvent}, {@link io.ssgovern.spring.Lanes} and {@link
  * io.ssgovern.spring.SsGovernProperties}. The packages below this one are internal. Each uses only
  * the packages before it in this list, which ArchitectureTest enforces:
  *

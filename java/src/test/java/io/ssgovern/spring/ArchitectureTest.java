@@ -33,7 +33,8 @@ class ArchitectureTest {
 
   /** Their names are released, so they share the root package with the entry points. */
   private static final String INTERFACE =
-      "(CallFallback|CallRefusedException|Guarded|SsGovernProperties)([$].*)?";
+      "(CallFallback|CallRefusedException|DefaultFeignFallback|Guarded|ItemChangedEvent"
+          + "|SsGovernProperties)([$].*)?";
 
   private static final JavaClasses CLASSES =
       new ClassFileImporter()

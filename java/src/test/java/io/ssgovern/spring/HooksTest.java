@@ -1,6 +1,7 @@
 package io.ssgovern.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 
 import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.balancer.Endpoint;
@@ -21,6 +22,7 @@ import org.springframework.boot.test.context.runner.ReactiveWebApplicationContex
 import org.springframework.cloud.client.loadbalancer.DefaultResponse;
 import org.springframework.cloud.gateway.filter.GatewayFilterChain;
 import org.springframework.cloud.gateway.filter.GlobalFilter;
+import org.springframework.cloud.gateway.route.Route;
 import org.springframework.cloud.gateway.support.ServerWebExchangeUtils;
 import org.springframework.context.ApplicationContext;
 import org.springframework.http.server.reactive.ServerHttpRequest;
@@ -117,6 +119,24 @@ class HooksTest {
                 .filter(exchange, rest)
                 .block());
     assertEquals(Collections.singletonList("gray"), lanes);
+  }
+
+  @Test
+  void routesWithTheirOwnBalancerAreReported() {
+    full.run(
+        context -> {
+          for (String uri : new String[] {"http://fixed", "grayLb://orders"}) {
+            ServerWebExchange exchange = MockServerWebExchange.from(MockServerHttpRequest.get("/"));
+            Route route = Route.async().id("r").uri(uri).predicate(any -> true).build();
+            exchange.getAttributes().put(ServerWebExchangeUtils.GATEWAY_ROUTE_ATTR, route);
+            context
+                .getBean("ssGovernGatewayHook", GlobalFilter.class)
+                .filter(exchange, sent -> Mono.empty())
+                .block();
+          }
+          Fixture.waitUntil(() -> node.features().contains("beside:GlobalFilter:orders"));
+          assertFalse(node.features().contains("beside:GlobalFilter:fixed"));
+        });
   }
 
   @Test

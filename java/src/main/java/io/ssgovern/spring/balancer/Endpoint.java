@@ -49,12 +49,14 @@ public final class Endpoint extends DefaultServiceInstance {
     }
   }
 
+  private static final Consumer<String> UNCHOSEN = client -> {};
+
   private final Map<String, String> headers;
   private final Consumer<String> onClient;
 
   /** The clients' hooks add these headers to the call. */
   public Endpoint(String service, Target.Instance instance, Map<String, String> headers) {
-    this(service, instance, headers, client -> {});
+    this(service, instance, headers, UNCHOSEN);
   }
 
   Endpoint(
@@ -71,6 +73,11 @@ public final class Endpoint extends DefaultServiceInstance {
         instance.labels);
     this.headers = headers;
     this.onClient = onClient;
+  }
+
+  /** Whether the balancer has chosen it for a call, or a switch has. */
+  public boolean isChosen() {
+    return onClient != UNCHOSEN || !headers.isEmpty();
   }
 
   /** The answers of switches have no TLS. Null keeps the scheme of the call. */

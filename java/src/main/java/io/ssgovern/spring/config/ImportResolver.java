@@ -36,6 +36,9 @@ public final class ImportResolver
   public List<ItemImport> resolveProfileSpecific(
       ConfigDataLocationResolverContext context, ConfigDataLocation at, Profiles profiles) {
     ItemImport general = resolve(context, at).get(0);
+    if (general.isText) {
+      return Collections.emptyList();
+    }
     return profiles.getAccepted().stream().map(general::forProfile).collect(Collectors.toList());
   }
 

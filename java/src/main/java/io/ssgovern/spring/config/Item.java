@@ -52,6 +52,11 @@ final class Item {
     isSecret = sent.flag("secret");
   }
 
+  /** Returns the content without a byte order mark. */
+  String text() {
+    return sent.text("content").replaceFirst("^\\x{feff}", "");
+  }
+
   /** Returns what may be written to a disk. */
   Object forCache() {
     return isSecret ? Json.object("secret", true) : sent;
@@ -87,10 +92,10 @@ final class Item {
   }
 
   private List<PropertySource<?>> parsed(ItemImport wanted, String title) throws IOException {
-    if (version == 0) {
+    if (version == 0 || wanted.isText) {
       return Collections.emptyList();
     }
-    String content = sent.text("content").replaceFirst("^\\x{feff}", "");
+    String content = text();
     boolean isNamed = wanted.name.matches(".*[.](properties|ya?ml|json)");
     String type = isNamed ? wanted.name.replaceAll(".*[.]", "") : sent.text("type");
     if (type.matches("ya?ml|json")) {

@@ -6,6 +6,7 @@ import io.ssgovern.spring.nodes.LongPoll;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.nodes.PolledItems;
 import java.io.IOException;
+import java.util.Collections;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import org.apache.commons.logging.Log;
@@ -76,6 +77,7 @@ public final class ItemFollower implements SmartApplicationListener, PolledItems
         leave();
       }
     } else if (((ApplicationStartedEvent) event).getApplicationContext() == context) {
+      TextItems.publish(context, imports, Collections.emptyMap());
       // Only now, so that the cache has nothing with which a start has failed.
       imports.poll.store(imports.used);
       final ItemRefresher refresh = new ItemRefresher(context, imports);

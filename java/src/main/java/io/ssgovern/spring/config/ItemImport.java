@@ -8,7 +8,8 @@ import org.springframework.boot.context.config.ConfigDataResource;
 public final class ItemImport extends ConfigDataResource {
   static final String PREFIX = "ssgovern:";
 
-  private static final Pattern LOCATION = Pattern.compile("([^?;]+)(?:[?]group=([^&;]+))?");
+  private static final Pattern LOCATION =
+      Pattern.compile("([^?;]+)(?:[?](?:(?:group=([^&;]+)|(as=text))(?:&|$)){1,2})?");
   private static final Pattern EXTENSION = Pattern.compile("(.*?[^/])((?:[.][^./]*)?)");
 
   final String name;
@@ -22,7 +23,12 @@ public final class ItemImport extends ConfigDataResource {
   /** Whether the item must exist, which one for a profile never must. */
   final boolean isRequired;
 
-  private ItemImport(String name, String group, boolean mayBeSkipped, boolean isRequired) {
+  /** Whether listeners get the item as it is, instead of the environment getting its properties. */
+  final boolean isText;
+
+  private ItemImport(
+      String name, String group, boolean mayBeSkipped, boolean isRequired, boolean isText) {
+    this.isText = isText;
     this.name = name;
     this.group = group;
     this.mayBeSkipped = mayBeSkipped;
@@ -36,17 +42,18 @@ public final class ItemImport extends ConfigDataResource {
       throw new IllegalArgumentException(
           "spring.config.import: write "
               + (PREFIX + location)
-              + " as ssgovern:ITEM or ssgovern:ITEM?group=GROUP, with commas between several");
+              + " as ssgovern:ITEM, ssgovern:ITEM?group=GROUP or ssgovern:ITEM?as=text, with commas"
+              + " between several");
     }
     String group = parts.group(2) == null ? "" : parts.group(2);
-    return new ItemImport(parts.group(1), group, isOptional, !isOptional);
+    return new ItemImport(parts.group(1), group, isOptional, !isOptional, parts.group(3) != null);
   }
 
   /** Returns {@code cart-prod.yaml} for {@code cart.yaml}, as Spring does for files. */
   ItemImport forProfile(String profile) {
     Matcher parts = EXTENSION.matcher(name);
     String variant = parts.matches() ? parts.group(1) + "-" + profile + parts.group(2) : name;
-    return new ItemImport(variant, group, mayBeSkipped, false);
+    return new ItemImport(variant, group, mayBeSkipped, false, false);
   }
 
   @Override
@@ -61,6 +68,7 @@ public final class ItemImport extends ConfigDataResource {
 
   @Override
   public String toString() {
-    return PREFIX + name + (group.isEmpty() ? "" : "?group=" + group);
+    String query = (group.isEmpty() ? "" : "&group=" + group) + (isText ? "&as=text" : "");
+    return PREFIX + name + query.replaceFirst("&", "?");
   }
 }

@@ -150,7 +150,7 @@ final class ItemPoll {
     return host;
   }
 
-  private String groupOf(ItemImport wanted) {
+  String groupOf(ItemImport wanted) {
     return wanted.group.isEmpty() ? group : wanted.group;
   }
 

@@ -113,12 +113,8 @@ final class ItemRefresher {
       removals = new RemovedProperties(beans, dryRun);
       rebinder = new Rebinder(context, bindings);
     }
-    if (change.keys.isEmpty()) {
-      imports.use(items, environment);
-      warn(change);
-      return;
-    }
-    if (context.getBeanProvider(RefreshScope.class).getIfUnique() == null) {
+    if (!change.keys.isEmpty()
+        && context.getBeanProvider(RefreshScope.class).getIfUnique() == null) {
       throw new InvalidConfigurationException(
           "it needs a restart, as spring.cloud.refresh.enabled is false");
     }
@@ -189,7 +185,15 @@ final class ItemRefresher {
       Map<ItemImport, Item> items,
       EnvironmentDiff change,
       Predicate<BindingPoints.Prefixed> resettable) {
+    Map<ItemImport, Item> before = imports.used;
     imports.use(items, environment);
+    if (!change.keys.isEmpty()) {
+      refreshBeans(change, resettable);
+    }
+    TextItems.publish(context, imports, before);
+  }
+
+  private void refreshBeans(EnvironmentDiff change, Predicate<BindingPoints.Prefixed> resettable) {
     bindings.prefixed.stream().filter(resettable).forEach(each -> removals.apply(each, change));
     setLevels(change);
     rebinder.rebind(change);

@@ -16,8 +16,8 @@ public class GatewayConfiguration {
   @ConditionalOnClass(name = Libraries.REACTIVE_GATEWAY)
   static class Reactive {
     @Bean
-    GatewayHook ssGovernGatewayHook() {
-      return new GatewayHook();
+    GatewayHook ssGovernGatewayHook(Follower follower) {
+      return new GatewayHook(follower);
     }
 
     @Bean

@@ -4,6 +4,7 @@ import io.ssgovern.spring.balancer.Endpoint;
 import io.ssgovern.spring.balancer.Forwarding;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.clients.ReactiveAttempts;
+import io.ssgovern.spring.nodes.Follower;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.loadbalancer.Response;
 import org.springframework.cloud.gateway.filter.GatewayFilterChain;
@@ -20,6 +21,12 @@ import reactor.core.publisher.Mono;
 
 /** Adds the balancer's headers and time-out to the requests that the reactive gateway forwards. */
 final class GatewayHook implements GlobalFilter, Ordered {
+  private final ForeignBalancers foreign;
+
+  GatewayHook(Follower follower) {
+    foreign = new ForeignBalancers(follower.features);
+  }
+
   @Override
   public int getOrder() {
     return ReactiveLoadBalancerClientFilter.LOAD_BALANCER_CLIENT_FILTER_ORDER + 1;
@@ -33,6 +40,9 @@ final class GatewayHook implements GlobalFilter, Ordered {
     }
     Response<ServiceInstance> chosen =
         exchange.getAttribute(ServerWebExchangeUtils.GATEWAY_LOADBALANCER_RESPONSE_ATTR);
+    foreign.check(
+        exchange.getAttribute(ServerWebExchangeUtils.GATEWAY_ROUTE_ATTR),
+        chosen == null ? null : chosen.getServer());
     if (chosen == null || !(chosen.getServer() instanceof Endpoint)) {
       return chain.filter(exchange);
     }

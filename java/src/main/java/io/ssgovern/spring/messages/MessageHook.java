@@ -15,6 +15,7 @@ import org.springframework.context.SmartLifecycle;
 abstract class MessageHook implements BeanPostProcessor, SmartLifecycle {
   static final Log LOG = LogFactory.getLog(MessageHook.class);
 
+  /** Null if the hook needs none. */
   final LibraryInternals internals;
 
   private final ListableBeanFactory beans;
@@ -23,7 +24,9 @@ abstract class MessageHook implements BeanPostProcessor, SmartLifecycle {
 
   MessageHook(ListableBeanFactory beans, LibraryInternals internals, Class<?>... types) {
     this.internals = internals;
-    internals.check();
+    if (internals != null) {
+      internals.check();
+    }
     this.beans = beans;
     this.types = types;
   }

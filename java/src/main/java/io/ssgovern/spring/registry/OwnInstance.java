@@ -4,6 +4,7 @@ import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.balancer.Endpoint;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.rules.Facts;
+import io.ssgovern.spring.settings.NacosItems;
 import io.ssgovern.spring.settings.Settings;
 import java.io.IOException;
 import java.io.UncheckedIOException;
@@ -38,6 +39,10 @@ final class OwnInstance implements Registration {
     this.nodes = nodes;
     this.service = service;
     this.metadata = new ConcurrentHashMap<>(settings.metadata());
+    if (!NacosItems.missingImports(environment).isEmpty()) {
+      // `ss-govern doctor` looks for this key.
+      metadata.put("ssg-missing-config", "nacos");
+    }
   }
 
   @Override

@@ -17,9 +17,14 @@ import org.springframework.core.env.Environment;
 /** Adds the hooks of the web server that the application has. */
 @Configuration(proxyBeanMethods = false)
 public class ServerConfiguration {
-  @Bean
-  RefusalHandlers ssGovernRefusalHandlers(ListableBeanFactory beans, SsGovernProperties settings) {
-    return new RefusalHandlers(beans, settings);
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnClass(name = Libraries.REST_TEMPLATE)
+  static class Web {
+    @Bean
+    RefusalHandlers ssGovernRefusalHandlers(
+        ListableBeanFactory beans, SsGovernProperties settings) {
+      return new RefusalHandlers(beans, settings);
+    }
   }
 
   @Configuration(proxyBeanMethods = false)

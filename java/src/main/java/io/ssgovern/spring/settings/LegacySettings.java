@@ -1,5 +1,6 @@
 package io.ssgovern.spring.settings;
 
+import java.lang.reflect.Method;
 import java.util.ArrayList;
 import java.util.LinkedHashMap;
 import java.util.List;
@@ -10,8 +11,11 @@ import java.util.TreeSet;
 import org.springframework.boot.context.properties.bind.Bindable;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.cloud.client.serviceregistry.AutoServiceRegistration;
+import org.springframework.cloud.loadbalancer.support.LoadBalancerClientFactory;
 import org.springframework.context.ApplicationContext;
 import org.springframework.core.env.Environment;
+import org.springframework.util.ClassUtils;
+import org.springframework.util.ReflectionUtils;
 
 /** Finds what remains of an application's former registry, and would mislead in silence. */
 public final class LegacySettings {
@@ -65,6 +69,17 @@ public final class LegacySettings {
           bean
               + " also registers this process, and before it is ready: remove the old discovery"
               + " starter, unless it serves another registry");
+    }
+    for (String bean : context.getBeanNamesForType(LoadBalancerClientFactory.class, true, false)) {
+      Method choice =
+          ReflectionUtils.findMethod(
+              ClassUtils.getUserClass(context.getType(bean)), "getInstance", String.class);
+      if (choice.getDeclaringClass() != LoadBalancerClientFactory.class) {
+        found.add(
+            choice.getDeclaringClass().getName()
+                + " replaces the load balancer, and no rule applies to a call whose instance it"
+                + " chooses: remove it, and write routes or lanes instead");
+      }
     }
     Environment environment = context.getEnvironment();
     Set<String> ignored = new TreeSet<>();

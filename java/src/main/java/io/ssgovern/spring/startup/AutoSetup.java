@@ -5,6 +5,7 @@ import io.ssgovern.spring.nodes.Servers;
 import io.ssgovern.spring.nodes.Token;
 import io.ssgovern.spring.sentinel.SentinelSetup;
 import io.ssgovern.spring.sentinel.TokenFilter;
+import io.ssgovern.spring.settings.AlibabaSettings;
 import io.ssgovern.spring.settings.LegacySettings;
 import io.ssgovern.spring.settings.Libraries;
 import io.ssgovern.spring.settings.Settings;
@@ -46,6 +47,7 @@ public final class AutoSetup
       return;
     }
     Map<String, Object> derived = new LinkedHashMap<>(LegacySettings.adopted(environment));
+    derived.putAll(AlibabaSettings.adopted(environment));
     if (Libraries.isGateway() && !Settings.isSet(environment, Settings.TRUST_LANE)) {
       derived.put(Settings.TRUST_LANE, "false");
     }

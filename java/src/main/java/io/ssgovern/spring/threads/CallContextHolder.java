@@ -1,8 +1,11 @@
 package io.ssgovern.spring.threads;
 
+import com.alibaba.ttl.TransmittableThreadLocal;
 import io.ssgovern.spring.calls.CallContext;
 import java.util.function.Supplier;
+import org.apache.commons.logging.LogFactory;
 import org.reactivestreams.Publisher;
+import org.springframework.util.ClassUtils;
 import reactor.core.publisher.Flux;
 import reactor.core.publisher.Hooks;
 import reactor.core.publisher.Mono;
@@ -11,11 +14,15 @@ import reactor.util.context.ContextView;
 
 /** Holds the context of the request that is being served, in its thread or in Reactor's context. */
 public final class CallContextHolder {
+  private static final String TTL = "com.alibaba.ttl.TransmittableThreadLocal";
   private static final ThreadLocal<CallContext> CURRENT = new ThreadLocal<>();
 
   static {
     // A chain of WebClient calls leaves the servlet's thread after its first response.
     Hooks.onLastOperator(CallContextHolder.class.getName(), CallContextHolder::withThreadsContext);
+    if (ClassUtils.isPresent(TTL, CallContextHolder.class.getClassLoader())) {
+      registerWithTtl();
+    }
   }
 
   private CallContextHolder() {}
@@ -57,6 +64,17 @@ public final class CallContextHolder {
         swap(before);
       }
     };
+  }
+
+  /** Each task that TransmittableThreadLocal wraps then runs in its submitter's context. */
+  private static void registerWithTtl() {
+    try {
+      TransmittableThreadLocal.Transmitter.registerThreadLocalWithShadowCopier(CURRENT);
+    } catch (LinkageError e) {
+      LogFactory.getLog(CallContextHolder.class)
+          .warn(
+              "the tasks of TransmittableThreadLocal lose their lane: upgrade it to 2.11 or later");
+    }
   }
 
   private static Publisher<Object> withThreadsContext(Publisher<Object> source) {

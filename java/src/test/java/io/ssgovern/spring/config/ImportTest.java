@@ -11,6 +11,7 @@ import static org.junit.jupiter.api.Assumptions.assumeFalse;
 
 import com.sun.net.httpserver.HttpExchange;
 import com.sun.net.httpserver.HttpServer;
+import io.ssgovern.spring.ItemChangedEvent;
 import io.ssgovern.spring.json.Json;
 import java.io.IOException;
 import java.net.InetSocketAddress;
@@ -43,6 +44,7 @@ import org.springframework.boot.logging.LoggingSystem;
 import org.springframework.cloud.autoconfigure.ConfigurationPropertiesRebinderAutoConfiguration;
 import org.springframework.cloud.autoconfigure.RefreshAutoConfiguration;
 import org.springframework.cloud.context.config.annotation.RefreshScope;
+import org.springframework.context.ApplicationListener;
 import org.springframework.context.annotation.AnnotationConfigApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.core.env.EnumerablePropertySource;
@@ -309,6 +311,39 @@ class ImportTest {
 
   private static void assertHas(String part, String text) {
     assertTrue(text.contains(part), text);
+  }
+
+  @Test
+  void listenersGetTextsAndCanRejectThem() throws IOException {
+    publish("r.json", "[1]");
+    final ImportedItems imports =
+        load("ssgovern:r.json?as=text,optional:ssgovern:ips?as=text&group=edge");
+    List<String> seen = new ArrayList<>();
+    ApplicationListener<ItemChangedEvent> listener =
+        new ApplicationListener<ItemChangedEvent>() {
+          @Override
+          public void onApplicationEvent(ItemChangedEvent event) {
+            seen.add(event.group() + "/" + event.name() + " " + event.version() + event.text());
+            Assert.state(!event.text().contains("bad"), "the text is bad");
+          }
+        };
+    context.setEnvironment(environment);
+    context.addApplicationListener(listener);
+    context.refresh();
+    TextItems.publish(context, imports, new HashMap<>());
+    assertEquals("[edge/ips 0, default/r.json 1[1]]", seen.toString());
+    assertNull(environment.getProperty("document[0]"));
+    seen.clear();
+    refresh = new ItemRefresher(context, imports);
+    publish("r.json", "[2]");
+    assertEquals("", refreshed().rejection);
+    publish("r.json", "bad");
+    assertEquals(
+        "a listener of ssgovern:r.json?as=text version 3 failed with IllegalStateException",
+        refreshed().rejection);
+    assertEquals(
+        "[default/r.json 2[2], default/r.json 3bad, default/r.json 2[2]]", seen.toString());
+    assertHas("ssgovern:ITEM?as=text", failure("ssgovern:r.json?as=json"));
   }
 
   @Test

@@ -24,11 +24,15 @@ import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.boot.availability.AvailabilityChangeEvent;
 import org.springframework.boot.availability.ReadinessState;
 import org.springframework.boot.context.properties.source.ConfigurationPropertySources;
+import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.discovery.event.HeartbeatEvent;
 import org.springframework.cloud.client.discovery.event.InstancePreRegisteredEvent;
 import org.springframework.cloud.client.discovery.event.InstanceRegisteredEvent;
+import org.springframework.cloud.client.loadbalancer.LoadBalancerClientsProperties;
+import org.springframework.cloud.client.loadbalancer.reactive.ReactiveLoadBalancer;
 import org.springframework.cloud.client.serviceregistry.AutoServiceRegistration;
 import org.springframework.cloud.client.serviceregistry.Registration;
+import org.springframework.cloud.loadbalancer.support.LoadBalancerClientFactory;
 import org.springframework.context.event.ContextClosedEvent;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.StandardEnvironment;
@@ -176,6 +180,24 @@ class ApplicationTest extends Fixture {
   void cacheFollowsTheVariableOfTheSdk(String variable, String root) {
     start("SS_GOVERN_CACHE_DIR", variable);
     assertEquals(root, DiskCache.defaultRoot(context.getEnvironment()));
+  }
+
+  @Test
+  void factoriesThatReplaceTheBalancerAreNamed() {
+    class Grey extends LoadBalancerClientFactory {
+      Grey() {
+        super(new LoadBalancerClientsProperties());
+      }
+
+      @Override
+      public ReactiveLoadBalancer<ServiceInstance> getInstance(String service) {
+        return null;
+      }
+    }
+
+    context.registerBean("grey", LoadBalancerClientFactory.class, Grey::new);
+    start();
+    assertTrue(LegacySettings.warnings(context).toString().contains("Grey replaces the load"));
   }
 
   @Test

@@ -2,6 +2,7 @@ package io.ssgovern.spring.threads;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
+import com.alibaba.ttl.threadpool.TtlExecutors;
 import io.ssgovern.spring.Fixture;
 import io.ssgovern.spring.Lanes;
 import java.time.Duration;
@@ -60,6 +61,18 @@ class ThreadsTest extends Fixture {
 
     @Override
     public void configureDefault(Function<String, Object> defaults) {}
+  }
+
+  @Test
+  void poolsOfTransmittableThreadLocalCarryTheLaneAndKeepNone() throws Exception {
+    ExecutorService plain = Executors.newSingleThreadExecutor();
+    ExecutorService wrapped = TtlExecutors.getTtlExecutorService(plain);
+    try {
+      assertEquals("gray", Lanes.in("gray", () -> wrapped.submit(() -> Lanes.current())).get());
+      assertEquals("", plain.submit(() -> Lanes.current()).get());
+    } finally {
+      plain.shutdown();
+    }
   }
 
   @Test
