@@ -24,7 +24,17 @@ FOLLOWING = "following/default"
 POLL_ITEMS = f"{FOLLOWING}/items?wait={WAIT_S:.0f}s"
 LOST_LEASE = "leases that the nodes had lost"
 Part = Literal["services", "items", "lease"]
-_FEATURES = ("call", "full", "lane", "retries", "route", "serves-http", "switch", "timeouts")
+_FEATURES = (
+    "call",
+    "full",
+    "lane",
+    "marked",
+    "retries",
+    "route",
+    "serves-http",
+    "switch",
+    "timeouts",
+)
 
 
 class Application:

@@ -16,6 +16,8 @@ from support.ports import free_port
 
 RESET = 0
 """In place of a status: the instance closes the connection."""
+MARKED = 299
+"""In place of a status: the instance answers 200 with the mark of a failure."""
 CODES = {
     403: grpc.StatusCode.PERMISSION_DENIED,
     500: grpc.StatusCode.INTERNAL,
@@ -114,12 +116,14 @@ async def instances(trials: Mapping[str, Trial], *, is_grpc: bool) -> AsyncItera
         status = await trial.receive(instance, request.headers.get("x-call", ""), connection)
         if status == RESET:
             connection.abort()
+        if status == MARKED:
+            return web.Response(text=instance, headers={"ssg-failed": "1"})
         return web.Response(status=status or 500, text=instance)
 
     async def over_grpc(instance: str, _request: bytes, context: Any) -> bytes:
         sent = dict(context.invocation_metadata())
         status = await trials[sent["x-trial"]].receive(instance, sent["x-call"], context.peer())
-        if status != 200:
+        if status not in (200, MARKED):
             await context.abort(CODES[status or 503], instance)
         return instance.encode()
 

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import NamedTuple
 
-from probed_services import RESET, Trial
+from probed_services import MARKED, RESET, Trial
 
 Check = Callable[[Trial], Awaitable[object]]
 
@@ -284,6 +284,7 @@ PROBES = {
         "failure: {slower-than: 100ms}",
         flaky(pauses, (200, 0.15)),
     ),
+    "breaker.failure.marked": breaker("", "failure: {marked: true}", flaky(pauses, MARKED)),
     "breaker.open-when.ratio": breaker("", "open-when: {ratio: 90%}", flaky(no(pauses))),
     "breaker.open-when.of-at-least": breaker(
         "", "open-when: {of-at-least: 999}", flaky(no(pauses))

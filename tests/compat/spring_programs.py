@@ -27,6 +27,8 @@ _SERVLETS = "tomcat(?!-embed-el)|mvc|servlet|feign"
 _WITHOUT = {
     "Clients": "gateway",
     "Configured": "gateway",
+    "Members": "gateway",
+    "FluxMembers": f"{_SERVLETS}|gateway",
     "Edge": _SERVLETS,
     "MvcEdge": r"webflux|netty|gateway-server-\d|feign",
     "Admin": f"{_SERVLETS}|gateway",
@@ -161,7 +163,11 @@ class SpringSite:
         java = str(JAVA_8) if release == "boot2" and JAVA_8.exists() else "java"
         service = dict(each.split("=", 1) for each in (name, *settings))["spring.application.name"]
         env = _agent(traced_to) | {"OTEL_SERVICE_NAME": service} if traced_to else {}
-        command: list[object] = ["-cp", path, f"probe.{main.removeprefix('Mvc')}"]
+        command: list[object] = [
+            "-cp",
+            path,
+            f"probe.{main.removeprefix('Mvc').removeprefix('Flux')}",
+        ]
         return self.spring(command, name, quiet, *settings, java=java, **env)
 
     def python(self, service: str, *urls: str) -> None:

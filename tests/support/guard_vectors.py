@@ -65,6 +65,11 @@ _SCENES = [
         "limit": "{at: caller, concurrency: 3}",
     },
     {
+        "breaker": f"{{level: service, failure: {{marked: true}}, open-when: {{in-a-row: 3}},"
+        f" {_FAST}}}, {{failure: {{marked: true}}, open-when: {{in-a-row: 2}}, {_FAST}}}",
+    },
+    {"call": "{retry: {on: [marked], attempts: 3}}"},
+    {
         "route": "{match: {method: POST}, fault: {share: 50%, answer: {status: 500}}},"
         " {fault: {share: 40%, delay: 300ms}}",
         "breaker": f"{{level: service, open-when: {{in-a-row: 3}}, {_FAST}}}",
@@ -185,10 +190,14 @@ class _Scene:
         if outcome == "cancel":
             call.cancelled()
             return {"do": "end"}, "over"
-        pause_s = call.answered(outcome) if isinstance(outcome, int) else call.failed(outcome)
+        is_marked = outcome == 200 and self._rng.random() < 0.3
+        if isinstance(outcome, int):
+            pause_s = call.answered(outcome, is_marked=is_marked)
+        else:
+            pause_s = call.failed(outcome)
         last = "over" if call.refusal is None else _state(call)
         state = last if pause_s is None else f"pauses {round(pause_s * 1000)}"
-        return {"do": "outcome", "outcome": outcome}, state
+        return {"do": "outcome", "outcome": outcome, "is_marked": is_marked}, state
 
 
 def _decided(decision: CallDecision | None) -> str:

@@ -14,6 +14,7 @@ from ssgovern.collector.histograms import CALLEES_FIRST, calls_in, grouped
 from ssgovern.collector.ingest.batch import FAILED_CLASSES
 from ssgovern.collector.store.count_reads import RouteTally
 from ssgovern.collector.views import counted_once
+from ssgovern.sdk.calls.records.counts import MARKED
 
 
 def version_fields(
@@ -25,12 +26,14 @@ def version_fields(
         for some in grouped(calls.tallies, lambda each: each.callee).values()
         for each in series_fields(calls._replace(tallies=some), query)["series"]
     ]
-    counts = [
-        each
-        for some in grouped(routes, lambda each: (each.callee, each.time_s)).values()
-        for each in _of_interval(some)
-    ]
-    return {"step_ms": calls.step_s * 1000, "series": series, "routes": counts}
+    counts: list[RouteCount] = []
+    marked: list[RouteCount] = []
+    for some in grouped(routes, lambda each: (each.callee, each.time_s)).values():
+        counts += _of_interval([e._replace(status_class=e.status_class % MARKED) for e in some])
+        if keys := {(e.version, route_key(e.name)) for e in some if e.status_class > MARKED}:
+            marked += (e for e in _of_interval(some) if (e.version, route_key(e.route)) in keys)
+    step_ms = calls.step_s * 1000
+    return {"step_ms": step_ms, "series": series, "routes": counts, "marked_routes": marked}
 
 
 def outcome_fields(calls: MergedCalls, query: OutcomesQuery) -> dict[str, Any]:
@@ -71,7 +74,7 @@ def _of_route(tallies: Sequence[RouteTally], *, has_own: bool) -> RouteCount:
         service=first.callee,
         version=first.version,
         route=first.name,
-        calls=most(*range(6)),
+        calls=most(1, 2, 3, 4, *FAILED_CLASSES),
         failed=most(*FAILED_CLASSES),
         refused=most(4),
         redirected=most(3),

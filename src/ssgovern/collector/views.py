@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from ssgovern.capabilities.telemetry.answers import CallView
-from ssgovern.capabilities.telemetry.queries import CallsQuery, EdgeQuery
+from ssgovern.capabilities.telemetry.queries import CallsQuery, EdgeQuery, VersionsQuery
 from ssgovern.collector.histograms import (
     CALLEES_FIRST,
     CALLERS_FIRST,
@@ -37,6 +37,9 @@ def summed_views(tallies: Sequence[CallTally]) -> dict[str, tuple[int, int]]:
     """
 
     def view_of(some: Sequence[CallTally], *, failed: bool) -> int:
+        if not failed and one_view(some, CALLEES_FIRST)[0].view == CallView.CALLEE:
+            # Its callers may have counted its marked failures as good calls.
+            return int(CallView.CALLEE)
         alike = [each for each in some if bool(each.errors) is failed]
         return one_view(alike or some, CALLEES_FIRST)[0].view
 
@@ -89,7 +92,7 @@ def _of_one_callee(
             of_bad = one_view(some, order)[0].view
         # An older collector mixes failed and good calls in one tally, which cannot be split.
         is_split = all(each.errors in (0, sum(each.counts)) for each in some)
-        if is_split and order is CALLEES_FIRST:
+        if is_split and order is CALLEES_FIRST and of_good != CallView.CALLEE:
             # Failures that only callers see must not replace the callee's own latencies.
             of_good = _complete(good, step, views)
         if is_split and is_by_version and CallView.CALLER in views:
@@ -98,13 +101,18 @@ def _of_one_callee(
         chosen = [each for each in some if each.view == (of_bad if each.errors else of_good)]
         if is_split and any(each.caller == PROXIES for each in chosen):
             chosen = list(_with_own_durations(chosen, some))
-        if not is_split or _complete(bad, step, (of_bad, _SPANS)) == of_bad:
+        # A proxy or an older caller counts a marked failure by its status.
+        has_marks = (
+            order is CALLERS_FIRST and is_by_version and not isinstance(query, VersionsQuery)
+        )
+        inner = CallView.CALLEE if has_marks and bad[CallView.CALLEE, step] else _SPANS
+        if not is_split or _complete(bad, step, (of_bad, inner)) == of_bad:
             yield from chosen
         elif not is_by_version and _complete(calls, step, (_SPANS, of_good)) == _SPANS:
             yield from (each for each in some if each.view == _SPANS)
         else:
             by_group = getattr(query, "by", "") == "version"
-            yield from _with_failed_spans(chosen, some, by_group=by_group)
+            yield from _with_hidden_failures(chosen, some, inner, by_group=by_group)
 
 
 def _with_own_durations(
@@ -128,25 +136,25 @@ def _with_own_durations(
             yield from some
 
 
-def _with_failed_spans(
-    chosen: Sequence[CallTally], every: Sequence[CallTally], *, by_group: bool
+def _with_hidden_failures(
+    chosen: Sequence[CallTally], every: Sequence[CallTally], view: CallView, *, by_group: bool
 ) -> Iterator[CallTally]:
-    """Replace good calls by the failures that only the callee's spans show, as with status 200."""
+    """Replace good calls by the failures that only a callee's view shows, as with status 200."""
 
     def version_of(tally: CallTally) -> str:
         return tally.group if by_group else tally.version
 
-    spans = grouped((each for each in every if each.view == _SPANS and each.errors), version_of)
+    own = grouped((each for each in every if each.view == view and each.errors), version_of)
     others = grouped(chosen, version_of)
-    for version in others | spans:
-        some, failed_spans = others.get(version, []), spans.get(version, [])
+    for version in others | own:
+        some, failed = others.get(version, []), own.get(version, [])
         good, bad = ([each for each in some if bool(each.errors) is kind] for kind in (False, True))
-        hidden = max(0, calls_in(failed_spans) - calls_in(bad))
-        # The good calls that spans have counted include no failed ones.
-        doubled = hidden if any(each.view != _SPANS for each in good) else 0
+        hidden = max(0, calls_in(failed) - calls_in(bad))
+        # The good calls that this view has counted include no failed ones.
+        doubled = hidden if any(each.view != view for each in good) else 0
         yield from (
             *bad,
-            *_thinned(failed_spans, hidden),
+            *_thinned(failed, hidden),
             *_thinned(good, calls_in(good) - doubled),
         )
 

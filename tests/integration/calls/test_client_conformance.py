@@ -121,6 +121,18 @@ def test_a_safe_call_is_repaired(scene: Scene, mode: int | str) -> None:
     assert {each.body for each in good.seen} == {b"17"}
 
 
+@only(HTTP)
+def test_a_marked_failure_counts_only_where_a_rule_says_so(scene: Scene) -> None:
+    """By default it is neither retried nor a reason to eject, and it is returned as it came."""
+    bad = scene.callee("bad", "marked")
+    assert [scene.call() for _ in range(8)] == [(200, b"bad")] * 8
+    breaker = "{level: service, failure: {marked: true}, open-when: {in-a-row: 2}, open-for: 1m}"
+    scene.rules(call="{retry: {on: [marked], backoff: 0s}}", breaker=breaker)
+    assert ([scene.call() for _ in range(2)], len(bad.seen)) == ([(200, b"bad")] * 2, 12)
+    with pytest.raises(scene.face.connection_error):
+        scene.call()
+
+
 def test_an_unsafe_call_is_sent_once(scene: Scene) -> None:
     """Neither a POST nor a body that cannot be replayed is sent a second time."""
     callees = scene.callee("a", 503), scene.callee("b", 503)

@@ -129,3 +129,21 @@ def test_an_outage_leaves_past_latency_alone(stores: Stores, outage_ms: int) -> 
     orders = stores.ask(q.ServiceCallsQuery()).services[0]
     for total in (series.total, orders):
         assert (total.calls, total.errors, round(total.p50_ms)) == (130, 30, 2)
+
+
+@pytest.mark.parametrize("caller_sees", [True, False])
+def test_a_marked_failure_is_an_error_unless_a_query_leaves_it_out(
+    stores: Stores, caller_sees: bool
+) -> None:
+    """It counts once, also behind a caller that knows only the status."""
+    served = [_served(6, version="v1"), _served(4, version="v1", is_marked=True)]
+    stores.send("report", report("orders", instance="a#1", version="v1", calls=served))
+    made = [(6, False), (4, caller_sees)]
+    sent = [_made(n, version="v1", is_marked=mark) for n, mark in made]
+    attempts = [_made(n, instance="a", version="v1", is_marked=mark) for n, mark in made]
+    stores.send("report", report("web", calls=sent, attempts=attempts))
+    assert _groups(stores, "status") == {"2xx": (6, 0), "marked": (4, 4)}
+    for by, name in (("service", "orders"), ("version", "v1"), ("instance", "a")):
+        assert _groups(stores, by) == {name: (10, 4)}
+        plain = q.BreakdownQuery(service="orders", by=by).focused(has_marked=False)
+        assert [(each.calls, each.errors) for each in stores.ask(plain).groups] == [(10, 0)]

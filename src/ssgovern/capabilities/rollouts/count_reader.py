@@ -52,6 +52,8 @@ class Counted(NamedTuple):
     routes: Sequence[RouteCount] | None
     gaps: Sequence[tuple[int, int]] = ()
     """The periods in which a collector refused requests or was missing."""
+    marked_routes: Sequence[RouteCount] = ()
+    """The routes with marked failures again. Only here do those count as failed."""
 
     @property
     def is_proxied(self) -> bool:
@@ -105,6 +107,7 @@ class CountReader:
             [each for each in found.signs if each.service == service],
             [each for each in found.routes if each.service == service],
             [*found.gaps, *self._gaps.periods],
+            [each for each in found.marked_routes if each.service == service],
         )
 
     async def series(

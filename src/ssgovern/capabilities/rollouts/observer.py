@@ -26,10 +26,12 @@ from ssgovern.capabilities.telemetry.alarms.items import read_record
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmFacts, AlarmLedger, Notice
 from ssgovern.capabilities.telemetry.alarms.serving import AlarmOperations
 from ssgovern.capabilities.telemetry.answers import (
+    MARKING,
     CallPoint,
     CallsOverTime,
     CallView,
     RouteCount,
+    SignCount,
     route_key,
 )
 from ssgovern.capabilities.telemetry.changes.listing import shared_items
@@ -60,6 +62,8 @@ class Roster:
         """These include instances that have left, whose calls may still be read."""
         self.copies: set[str] = set()
         """The outsiders from other sites. Unlike a lane's, their calls look like any others."""
+        self.markings: dict[str, str] = {}
+        """For each version that is known to mark failures, the sign of its settings for that."""
 
     def update(self, instances: Sequence[Instance]) -> None:
         """Note the instances that are listed now."""
@@ -71,6 +75,19 @@ class Roster:
         outsiders = [*self.outsiders, *(name for name, _ in names)]
         kept = [name for name in outsiders if name not in self.ids]
         self.outsiders = dict.fromkeys(kept[-limits.ROLLOUT_OUTSIDERS_MAX :])
+
+    def note_markings(self, signs: Iterable[SignCount]) -> None:
+        """Note which failures each version has lately said that it marks."""
+        for each in sorted(each for each in signs if each.sign.startswith(MARKING)):
+            if each.instance not in self.outsiders:
+                self.markings[each.version] = each.sign
+
+    def marks_alike(self, rollout: Rollout) -> bool:
+        """Whether both sides mark the same failures, without which the marks blame one of them."""
+        if rollout.plan.config:
+            return len({self.markings.get(self.versions[name]) for name in self.ids}) <= 1
+        new = self.markings.get(rollout.plan.to)
+        return bool(new) and all(self.markings.get(e) == new for e in rollout.fleet.old_versions)
 
 
 class Observer(Protocol):
@@ -352,6 +369,10 @@ def intervals_of(
     counted. The callers' durations, 3xx and 4xx are then left out.
     """
     in_lanes = {each.instance for each in counted.signs or () if each.sign == "in-lane"}
+    roster.note_markings(counted.signs or ())
+    has_marks = roster.marks_alike(rollout)
+    # A baseline that lacked the marks would blame a new version whose first report comes later.
+    may_have_marks = not rollout.plan.config and rollout.plan.to not in roster.markings
 
     def is_new(time_ms: int, instance: str, version: str) -> bool | None:
         """Whether counts are of the new or the old version; None if they are of neither."""
@@ -387,9 +408,14 @@ def intervals_of(
             # The SDK's counts are of all calls, and not only of those with spans.
             most.pop("traced", None)
         total, failed = sum(e.calls for e in points[key]), sum(e.errors for e in points[key])
+        if has_marks or (may_have_marks and not points[key[0], True]):
+            failed = min(total, failed + most.get("marked", 0))
         latencies = _latencies(each.cells or {} for each in timed[key])
         return Calls(total, failed, latencies, None if counted.signs is None else most)
 
+    if has_marks and counted.routes:
+        marked = {each[:4]: each for each in counted.marked_routes}
+        counted = counted._replace(routes=[marked.get(e[:4], e) for e in counted.routes])
     routes, is_proxied = _routes(rollout, roster, counted), counted.is_proxied
 
     def interval(start_ms: int) -> Interval:

@@ -328,6 +328,8 @@ class _Writer:
         yield Text(
             f"stop calling {whom} for {length} when {cause}", f"{cause}时，熔断{whom} {length}"
         )
+        if rule.failure.marked:
+            yield Text("count marked failures", "计入被标记的失败")
         if rule.failure.slower_than_s:
             slow = self._time(rule.failure.slower_than_s)
             yield Text(f"count calls slower than {slow} as failed", f"慢于 {slow}的调用算作失败")

@@ -47,7 +47,7 @@ class CallFigures(TelemetryBody):
     """A number of calls and their durations. Percentiles are within 2.2 %; 0 without calls."""
 
     calls: int
-    errors: int = Field(description="calls with status 5xx, a failed span, or no answer")
+    errors: int = Field(description="calls with status 5xx, a mark, a failed span or no answer")
     rate: float = Field(description="calls per second")
     mean_ms: float
     p50_ms: float
@@ -154,13 +154,18 @@ Sign = Literal[
     "traced",
     "jobs",
     "logs",
+    "marked",
 ]
 """What is counted of an instance besides its calls and their failures.
 
 In turn: its answers with status 3xx and 4xx, the failed calls that it made, its error lines, the
 callers that had ejected it, the calls that waited while it ended none, any record of an
 OpenTelemetry process whose resource names a lane, the calls of which it sent spans, those of its
-calls that were messages from a queue, and its log lines of all levels.
+calls that were messages from a queue, its log lines of all levels, and its marked failures.
+"""
+MARKING = "marking:"
+"""Begins the sign that counts the reports of a process which marks failures. The rest of the sign
+is equal in processes that mark the same failures.
 """
 
 
@@ -213,10 +218,16 @@ def route_key(route: str) -> str:
 
 
 class VersionCounts(CallSeriesList):
-    """The calls of some services by instance and by route, and their signs."""
+    """The calls of some services by instance and by route, and their signs.
+
+    Marked failures count by their status, because not every version may report them.
+    """
 
     signs: list[SignCount]
     routes: list[RouteCount]
+    marked_routes: list[RouteCount] = Field(
+        default=[], description="the routes with marked failures again, with those as failed"
+    )
     gaps: list[tuple[int, int]] = Field(
         default=[], description="since_ms and until_ms of each time whose counts may be incomplete"
     )

@@ -42,6 +42,8 @@ class QueryFocus(BaseModel):
     """Whether a topology also lists the services whose edges it leaves out."""
     has_callers: bool = True
     """False lets a list of services merge the callers that are also callees."""
+    has_marked: bool = True
+    """False counts a marked failure by its status. It does not go with `is_counting`."""
     route_parts: list[str] = []
     """Only the routes that contain one of these texts."""
     is_counting: bool = False

@@ -6,6 +6,8 @@ off, it stays off.
 The switch is turned off once the alarm has been resolved, or has had no data, for the time
 `off-after`. Missing data must count, because a switch that stops all calls also stops the readings,
 and would otherwise stay on for ever.
+
+Unless its rule says otherwise, a switch follows an alarm as that would be without marked failures.
 """
 
 from __future__ import annotations
@@ -43,9 +45,10 @@ def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
     switch is left as it is.
     """
     firing = {
-        (each.namespace, service, each.name)
+        (each.namespace, service, each.name, marked)
         for each in ledger.alarms
-        if each.progress.phase in ("firing", "clearing")
+        for marked, progress in ((True, each.progress), (False, each.unmarked or each.progress))
+        if progress.phase in ("firing", "clearing")
         for service in (each.service, EVERY)
     }
     before = {(each.namespace, each.group, each.rule_id): each for each in ledger.holds}
@@ -56,7 +59,7 @@ def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
         namespace, group, service, rule = switch
         assert rule.auto is not None, "only such switches are listed"
         alarm, hold = _alarm_of(switch, rules), before.get((namespace, group, rule.id))
-        if alarm is not None and (namespace, *alarm) in firing:
+        if alarm is not None and (namespace, *alarm, rule.auto.marked) in firing:
             if room > 0 if hold is None else hold.calm_since_ms:
                 room -= hold is None
                 hold = SwitchHold(

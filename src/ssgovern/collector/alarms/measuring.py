@@ -61,6 +61,8 @@ async def measure(
     conditions: dict[str, dict[AlarmCondition, set[str]]] = defaultdict(lambda: defaultdict(set))
     for (namespace, service, _), rule in rules.in_force(starts_ms[0]):
         conditions[namespace][readings.without_threshold(rule.when)].add(service)
+    for (namespace, service, _), rule in rules.for_switches(starts_ms[0]).items():
+        conditions[namespace][readings.without_threshold(rule.when)].add(service)
     held = {} if held is None else held
     for namespace in held.keys() - conditions.keys():
         del held[namespace]
@@ -147,8 +149,9 @@ class _IntervalMeasurer:
 
     async def add_calls(self, needed: Needed) -> None:
         interval = self._interval
-        for on in dict.fromkeys(each.on for each in needed):
-            await self._add_windows(on, {k: each for k, each in needed.items() if k.on == on})
+        for (on, marked), some in grouped(needed, lambda each: (each.on, each.marked)).items():
+            calls = interval.calls if marked else interval.unmarked_calls
+            await self._add_windows(on, {each: needed[each] for each in some}, calls)
         interval.is_complete = bool(needed) and not self.problems
         window_s = max((readings.windows_s(each)[-1] for each in needed), default=0)
         for name in dict.fromkeys(n for e in needed for n in readings.OF_RULES.get(e.metric, ())):
@@ -163,9 +166,8 @@ class _IntervalMeasurer:
             if not counted.counts:
                 break
 
-    async def _add_windows(self, on: str, needed: Needed) -> None:
+    async def _add_windows(self, on: str, needed: Needed, calls: readings.CallWindows) -> None:
         """Read each window once, for the services and routes that some condition needs."""
-        calls = self._interval.calls
         for window_s in sorted({s for when in needed for s in (STEP_S, *readings.windows_s(when))}):
             wanted: dict[AlarmCondition, Collection[str]] = {}
             for when, services in needed.items():
@@ -185,7 +187,11 @@ class _IntervalMeasurer:
     ) -> dict[Subject, list[CallFigures]]:
         found: dict[Subject, list[CallFigures]] = defaultdict(list)
         kind = queries.BreakdownQuery if on == "service" else PartsQuery
-        focus = {"services": _services_of(needed), "route_parts": _route_parts(needed)}
+        focus = {
+            "services": _services_of(needed),
+            "route_parts": _route_parts(needed),
+            "has_marked": all(each.marked for each in needed),
+        }
         for side in ("callee", "caller"):
             answer = await self._query(kind, 1000 * window_s, focus, by=on, side=side)
             for each in answer.groups:

@@ -11,6 +11,7 @@ import math
 from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry import limits
@@ -22,6 +23,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmKey,
     AlarmLedger,
     AlarmMessage,
+    AlarmProgress,
     FineVersions,
     TrackedAlarm,
     WatchedRule,
@@ -65,6 +67,20 @@ class AlarmRules(NamedTuple):
         """Yield the alarm rules that are on and have not ended."""
         return (each for each in self.alarms.items() if each[1].in_force(now_ms / 1000))
 
+    def for_switches(self, now_ms: int) -> dict[RuleKey, AlarmRule]:
+        """Return the error alarms that switches may follow, changed to ignore marked failures."""
+        named = {
+            (each.namespace, name)
+            for each in self.switches
+            if (auto := each.rule.auto) and not auto.marked
+            for name in (auto.alarm, auto.alarm.rpartition("/")[2])
+        }
+        return {
+            key: replace(rule, when=replace(rule.when, marked=False))
+            for key, rule in self.in_force(now_ms)
+            if key[::2] in named and rule.when.metric == "error-ratio" and rule.when.marked
+        }
+
     def key_of(self, alarm: AlarmKey) -> RuleKey:
         """Return the key of an alarm's rule: the service's own rule, or else the rule for `*`."""
         return alarm[:3] if alarm[:3] in self.alarms else (alarm[0], EVERY, alarm[2])
@@ -87,6 +103,8 @@ def evaluate(
     found = _readings(rules, in_force, data)
     measured = set(map(rules.key_of, found))
     found = {key: each for key, each in found.items() if each.newest is not None}
+    for_switches = rules.for_switches(end_ms)
+    unmarked = _readings(rules, for_switches, data)
     alarms = {each.key: each for each in ledger.alarms}
     # A rule that names one service gets an alarm even if that service has reported nothing.
     named = [(*key, "") for key, rule in in_force.items() if key[1] != EVERY and _is_whole(rule)]
@@ -115,6 +133,7 @@ def evaluate(
         if skipped_s and progress.streak_s and reading and not _is_fading(rule.when, reading):
             # A reading is evidence only for the skipped time that its window covers.
             progress.streak_s += min(skipped_s, _covered_s(rule.when))
+        _advance_unmarked(alarm, for_switches.get(rule_key), unmarked.get(key))
         _advance(ledger, alarm, rule, reading, now_ms)
         ledger.alarms.append(alarm)
         if progress.phase != "no-data":
@@ -209,6 +228,23 @@ def _advance(
         alarm.value, alarm.scale_out = None, 0
     if change is not None:
         _announce(ledger, alarm, change, rule.tell)
+
+
+def _advance_unmarked(
+    alarm: TrackedAlarm, rule: AlarmRule | None, reading: AlarmReading | None
+) -> None:
+    if rule is None:
+        alarm.unmarked = None
+        return
+    if reading is None or reading.newest is None:
+        is_met, is_fading = None, False
+    else:
+        is_met, is_fading = _is_met(rule.when, reading.value), _is_fading(rule.when, reading)
+    if alarm.unmarked is None:
+        # The alarm may be older than its switch, or than this version of the collector.
+        alarm.unmarked = AlarmProgress() if is_met is False else alarm.progress.model_copy()
+    times = rule.for_s, rule.clear_after_s
+    machine.advance(alarm.unmarked, is_met, *times, is_fading=is_fading, over_s=rule.when.over_s)
 
 
 def _metric(when: AlarmCondition) -> str:

@@ -19,7 +19,7 @@ from ssgovern.collector.ingest.metric_points import SentPoint
 from ssgovern.collector.ingest.span_table import SpanTable
 from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey, check_name
-from ssgovern.sdk.calls.records.counts import CELLS_PER_DOUBLING
+from ssgovern.sdk.calls.records.counts import CELLS_PER_DOUBLING, MARKED
 
 INTERVAL_S = 10
 CELL_MIN, CELL_MAX = -320, 272
@@ -30,8 +30,9 @@ They stand for durations of about a microsecond, and of about a day and a half.
 DURATION_US_MAX = 86_400_000_000
 CACHED_RESOURCE_BYTES_MAX = 4_096
 OTHER = "(other)"
-FAILED_CLASSES = (0, 5)
-"""The status classes of failed calls: no answer, and 5xx or whatever counts as one."""
+UNMARKED_FAILURES = (0, 5)
+"""The status classes of no answer, and of 5xx or whatever counts as one."""
+FAILED_CLASSES = (*UNMARKED_FAILURES, *range(MARKED + 1, MARKED + 5))
 _STATUS_SIGNS: dict[int, Sign] = {3: "3xx", 4: "4xx"}
 _PID = re.compile(r"#[0-9]+\Z")
 
@@ -140,9 +141,12 @@ attributes as JSON.
 """
 CallKey = tuple[str, str, str, str, str, int, str, str, int]
 """The fields of a `CallName`."""
-AttemptName = tuple[str, str, str, str, bool, int]
-"""Namespace, callee, its instance and version, whether the attempts failed, and the view."""
-SignKey = tuple[int, str, str, str, str, Sign, int]
+AttemptName = tuple[str, str, str, str, bool | None, int]
+"""Namespace, callee, its instance and version, whether the attempts failed, and the view.
+
+For marked failures, each query decides whether they failed, so they have None.
+"""
+SignKey = tuple[int, str, str, str, str, str, int]
 """Interval start in seconds, namespace, service, its instance and version, the sign, the view."""
 CallHistogram = dict[tuple[int, int], int]
 """The number of calls for each pair of interval start (in seconds) and latency bucket."""
@@ -293,9 +297,12 @@ class TelemetryBatch:
     def add_attempts(self, name: CallKey, instance: str, histogram: CallHistogram) -> None:
         """Count calls against the instance of their callee. `histogram` is not kept."""
         namespace, _, callee, _, _, status_class, _, version, view = name
-        key = namespace, callee, instance, version, status_class in FAILED_CLASSES, view
-        if sign := _STATUS_SIGNS.get(status_class):
+        failed = None if status_class > MARKED else status_class in FAILED_CLASSES
+        key = namespace, callee, instance, version, failed, view
+        if sign := _STATUS_SIGNS.get(status_class % MARKED):
             self.add_signs((namespace, callee, instance, version, sign, view), histogram)
+        if failed is None:
+            self.add_signs((namespace, callee, instance, version, "marked", view), histogram)
         if (earlier := self.attempts.get(key)) is None:
             self.attempts[key] = histogram.copy()
         else:

@@ -12,7 +12,7 @@ from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.answers import CallView
+from ssgovern.capabilities.telemetry.answers import MARKING, CallView
 from ssgovern.collector.ingest.abandoned import settled
 from ssgovern.collector.ingest.addresses import AddressBook
 from ssgovern.collector.ingest.attributes import attributes_of, cut_span
@@ -20,11 +20,11 @@ from ssgovern.collector.ingest.batch import (
     CELL_MAX,
     CELL_MIN,
     DURATION_US_MAX,
-    FAILED_CLASSES,
     INTERVAL_S,
     OTHER,
     SPAN_ID,
     TRACE_ID,
+    UNMARKED_FAILURES,
     CallHistogram,
     CallName,
     Emitter,
@@ -72,6 +72,10 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
     if not report.sent_ms or abs(skew_ms) <= limits.TELEMETRY_SKEW_MS:
         skew_ms = 0
     _add_counts(report, emitter, skew_ms, batch, book)
+    if report.marking:
+        own = emitter.namespace, emitter.service, emitter.served_as, emitter.version
+        time_s = batch.now_ms // (1000 * INTERVAL_S) * INTERVAL_S
+        batch.signs[time_s, *own, MARKING + short(report.marking), int(CallView.CALLEE)] += 1
     emitter_id = batch.note_emitter(emitter)
     for span in report.spans:
         _add_span(span, emitter_id, skew_ms, batch, book)
@@ -127,7 +131,8 @@ def _add_counts(
             batch.add_attempts(name, emitter.served_as, histogram)
             if kind.method == counts.TASK_METHOD:
                 batch.add_own_signs(emitter, "jobs", name.view, histogram)
-        elif kind.part == "calls" and name.status_class in FAILED_CLASSES:
+        elif kind.part == "calls" and name.status_class in UNMARKED_FAILURES:
+            # An older version of this caller would not have seen a mark.
             batch.add_own_signs(emitter, "dependencies", name.view, histogram)
         batch.add_calls(name, histogram)
     for sign in _STANDING:
@@ -158,13 +163,15 @@ def _add_rule(each: pb.ReportedRule, emitter: Emitter, skew_ms: int, batch: Tele
 
 
 def _kind_of(calls: pb.ReportedCalls, part: Any) -> CallKind:
-    status = calls.status_class
+    status = (
+        calls.status_class if calls.status_class == counts.ABANDONED else min(calls.status_class, 5)
+    )
     return CallKind(
         calls.is_incoming and part == "calls",
         service_name(calls.peer),
         short(calls.route),
         short(calls.method),
-        status if status == counts.ABANDONED else min(status, 5),
+        counts.marked(status) if calls.is_marked else status,
         short(calls.lane),
         short(calls.version),
         part,

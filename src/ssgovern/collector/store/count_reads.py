@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.answers import SignCount, TelemetryLoss
-from ssgovern.collector.ingest.batch import CELL_MIN, FAILED_CLASSES, OTHER
+from ssgovern.collector.ingest.batch import CELL_MIN, FAILED_CLASSES, OTHER, UNMARKED_FAILURES
 from ssgovern.collector.store.counts import FIRST_CALL, NAME_USED_S, marks_of
 from ssgovern.collector.store.database import (
     Conditions,
@@ -17,6 +17,7 @@ from ssgovern.collector.store.database import (
     re2_literal,
 )
 from ssgovern.collector.store.levels import HOUR_S, RAW, RESOLUTIONS, ReadPlan, plan_of
+from ssgovern.sdk.calls.records.counts import MARKED
 
 _GROUPS = {
     "": "''",
@@ -25,7 +26,8 @@ _GROUPS = {
     "lane": "lane",
     "version": "version",
     "instance": "instance",
-    "status": "if(status_class = 0, 'none', status_class || 'xx')",
+    "status": f"""case when status_class = 0 then 'none' when status_class > {MARKED} then 'marked'
+        else status_class || 'xx' end""",
 }
 _SAMPLE_NAME = "machine, service, instance, name, labels"
 _LOSSES_MAX = 200
@@ -181,7 +183,9 @@ def _select_names(query: queries.CallsQuery[Any], scope: QueryScope, names: Cond
     names.equal(lane=query.lane, version=query.version)
     if query.side:
         names.add("view in (1, 3, 5)" if query.side == "caller" else "view in (2, 4)")
-    caller, group, version, failed = "caller", "''", "''", f"status_class in {FAILED_CLASSES}"
+    has_marked = query.focus.has_marked and not isinstance(query, queries.VersionsQuery)
+    caller, group, version = "caller", "''", "''"
+    failed = f"status_class in {FAILED_CLASSES if has_marked else UNMARKED_FAILURES}"
     ends: tuple[str, ...] = ("caller", "callee")
     if isinstance(query, queries.CallSeriesQuery | queries.BreakdownQuery):
         names.equal(callee=query.service, caller=query.caller, instance=query.instance)
@@ -191,7 +195,7 @@ def _select_names(query: queries.CallsQuery[Any], scope: QueryScope, names: Cond
             names.add(f"? in (route, {_GROUPS['route']})", query.route)
         caller, group = "''", _GROUPS[query.by]
         if query.is_by_instance:
-            ends, failed = ("callee",), "failed"
+            ends, failed = ("callee",), f"coalesce(failed, {has_marked})"
             proxied = f"""
                 select namespace, callee from call_names
                 where {_IS_PROXIED} and since_s >= {scope.since_ms // 1000 - NAME_USED_S}"""

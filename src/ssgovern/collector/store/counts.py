@@ -339,7 +339,7 @@ class CountStore:
     ) -> Iterator[tuple[int, CallHistogram]]:
         for batch in batches:
             # Failures come first, because they may earn their instance a place.
-            for name in sorted(batch.attempts, key=lambda each: not each[4]):
+            for name in sorted(batch.attempts, key=lambda each: each[4] is False):
                 if id_ := self._names.of_attempts(name, has_place=self._places.admits(name, now_s)):
                     yield id_, batch.attempts[name]
                 else:

@@ -41,7 +41,7 @@ class InstancePlaces:
         namespace, service, instance, _, failed, _ = name
         seen_s = self._seen_s.get((namespace, service), {})
         if instance not in seen_s:
-            most = limits.TELEMETRY_INSTANCES_MAX * (3 if failed else 2) // 2
+            most = limits.TELEMETRY_INSTANCES_MAX * (2 if failed is False else 3) // 2
             if len(seen_s) >= most or not self._room.take(namespace, service):
                 return False
             self._seen_s[namespace, service] = seen_s

@@ -26,6 +26,7 @@ from ssgovern.model import Instance
 from ssgovern.model.hosts import Address, without_brackets
 from ssgovern.model.instance import version_of
 from ssgovern.sdk.calls.plans import DEFAULT_CALL, DEFAULT_EJECTION, Destination
+from ssgovern.sdk.calls.records.counts import MARK_HEADER
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.selection.balancing import NEAR_INSTANCES_MIN, WARMUP_FLOOR, Upstream
 from ssgovern.sdk.calls.selection.routing import LaneMap
@@ -38,6 +39,17 @@ _CONNECT_S = 2.0
 _UNLIMITED = 1 << 30
 _HEAVIEST = 10_000
 """Envoy's weights are whole numbers, whose sum must fit 32 bits."""
+MARKED_RESPONSE: Resource = {"name": MARK_HEADER, "present_match": True}
+_FAILED_RESPONSE: Resource = {"name": ":status", "range_match": {"start": 500, "end": 600}}
+_FAILED_OR_MARKED: Resource = {
+    "or_match": {
+        "rules": [
+            {"http_response_headers_match": {"headers": [each]}}
+            for each in (_FAILED_RESPONSE, MARKED_RESPONSE)
+        ]
+    }
+}
+"""It replaces Envoy's own test of a response, which also reads gRPC's status."""
 _HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 _SOCKET_MATCH = "envoy.transport_socket_match"
 _TLS_PARAMETERS = {
@@ -101,7 +113,8 @@ class ServiceClusters:
         fields = settings(call, balance, breaker)
         # A new name makes a new cluster, so no request reaches an instance before its TLS settings.
         secured = [self._server_names] * bool(self._server_names)
-        identity = digest(selector, balance.near, call.connections, fields, *secured)
+        marked = ["marked"] * bool(breaker.failure.marked)
+        identity = digest(selector, balance.near, call.connections, fields, *secured, *marked)
         name = f"{statistics_name(self._service)}_{identity}"
         if name in self.clusters:
             return name
@@ -113,7 +126,7 @@ class ServiceClusters:
         self.stand_ins.update(self._map.stand_ins(selector.lane, destination, chosen))
         if self._proxy.kind != "grpc":
             speakers = members or [each.instance for each in self._upstreams]
-            fields["typed_extension_protocol_options"] = self._protocol(speakers, call)
+            fields["typed_extension_protocol_options"] = self._protocol(speakers, call, breaker)
             if secured:
                 fields["transport_socket_matches"] = [
                     _tls(each, self._proxy.trust, speakers) for each in self._server_names
@@ -130,7 +143,9 @@ class ServiceClusters:
         self.series[name] = Series(self._service, "", selector.lane, version)
         return name
 
-    def _protocol(self, instances: list[Instance], call: model.CallRule) -> Resource:
+    def _protocol(
+        self, instances: list[Instance], call: model.CallRule, breaker: model.BreakerRule
+    ) -> Resource:
         is_grpc, is_url = _is_grpc(instances), self._service.startswith(("http://", "https://"))
         policy = call.connections or model.ConnectionPolicy()
         version = "http2_protocol_options" if is_grpc else "http_protocol_options"
@@ -143,6 +158,8 @@ class ServiceClusters:
             },
             explicit_http_config={version: {}},
         )
+        if breaker.failure.marked and not is_grpc:
+            options["outlier_detection"] = {"error_matcher": _FAILED_OR_MARKED}
         return {_HTTP_OPTIONS: options}
 
     def _server_name(self, instance: Instance) -> str:

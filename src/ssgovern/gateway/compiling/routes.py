@@ -13,7 +13,7 @@ from itertools import accumulate, product
 from typing import NamedTuple, TypeVar
 
 from ssgovern.gateway.compiling.browsers import Visitors, keeps_browsers, visitors_of
-from ssgovern.gateway.compiling.clusters import Selector, ServiceClusters
+from ssgovern.gateway.compiling.clusters import MARKED_RESPONSE, Selector, ServiceClusters
 from ssgovern.gateway.compiling.conditions import (
     ROUTES_MAX,
     Condition,
@@ -271,12 +271,15 @@ def _retries(policy: model.RetryPolicy, *, is_repeatable: bool) -> Resource:
     on = [cause for name, cause in causes.items() if name in policy.on]
     on += [code for code, status in GRPC_RETRIES.items() if status in statuses]
     on += ["retriable-status-codes"] * bool(statuses)
+    marks = [MARKED_RESPONSE] if is_repeatable and policy.budget and "marked" in policy.on else []
+    on += ["retriable-headers"] * len(marks)
     if policy.attempts < 2 or not on:
         return {}
     elsewhere = extension("retry.host.previous_hosts.v3.PreviousHostsPredicate")
     return {
         "retry_on": ",".join(on),
         "retriable_status_codes": statuses,
+        **({"retriable_headers": marks} if marks else {}),
         "retry_host_predicate": [{"name": "elsewhere", "typed_config": elsewhere}],
         "host_selection_retry_max_attempts": _HOST_DRAWS,
         **attempts_of(policy),

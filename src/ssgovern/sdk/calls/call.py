@@ -41,12 +41,14 @@ from ssgovern.sdk.calls.records.counts import (
     ABANDONED,
     CALLER_SIDE,
     CLOSED_STATUS,
+    LIMITED,
     NO_ANSWER,
     REFUSED,
     RETRIED_SIDE,
     STATUS_CLASSES,
     SWITCHED,
     SeriesKey,
+    marked,
     template_of,
 )
 from ssgovern.sdk.calls.records.spans import RELATED_CALLS_MAX, span_of_call
@@ -85,6 +87,7 @@ REST_S_MAX = 60.0
 _TIMER_SLACK_S = 0.01
 """Libraries round time-outs, so one may fire this much before the deadline."""
 _OPENTELEMETRY = "opentelemetry.trace"
+_REFUSAL_CLASSES = {"switch": SWITCHED, "limit": LIMITED}
 _TIMEOUT_MS_MAX = 999_999_999
 _ROUNDING_MS = 0.01
 """Added before rounding down, so that floating-point error does not turn 800 ms into 799."""
@@ -160,6 +163,7 @@ class GovernedCall(LimitedRequest):
         "_inherited",
         "_is_ended",
         "_is_loading",
+        "_is_marked",
         "_is_traced_elsewhere",
         "_own_deadline_s",
         "_parent",
@@ -237,7 +241,7 @@ class GovernedCall(LimitedRequest):
         self._retry_after_s = 0.0
         self._error = self._version = self._traceparent = ""
         self._is_ended = self._is_loading = self._has_rare_headers = False
-        self._is_traced_elsewhere = False
+        self._is_traced_elsewhere = self._is_marked = False
         self.ticket = self.refusal = self.mirror = self.timeout_s = self._waits_s = None
         self._circuit = self._stalled = self._streaming_from = None
 
@@ -570,8 +574,10 @@ class GovernedCall(LimitedRequest):
 
     # --- after an attempt ------------------------------------------------------------------
 
-    def answered(self, status: int, retry_after: str | None = None) -> float | None:
-        """Report the status of a response, and its header `Retry-After`.
+    def answered(
+        self, status: int, retry_after: str | None = None, *, is_marked: bool = False
+    ) -> float | None:
+        """Report a response: its status, its header `Retry-After`, and whether it is marked.
 
         Return the seconds to wait before calling `retry`, or None if the call is not retried.
         """
@@ -581,7 +587,8 @@ class GovernedCall(LimitedRequest):
             target.usual_s += (runtime.clock() - self._attempt_s - target.usual_s) / 8.0
             if self.upstream.distrust > 0:
                 self.upstream.distrust -= 1
-        if status in target.plain_statuses:
+        self._is_marked = is_marked
+        if status in target.plain_statuses and not is_marked:
             # Breakers and retries ignore this status, so skip the lock and let `end` record it.
             self._status = status
             return None
@@ -642,7 +649,7 @@ class GovernedCall(LimitedRequest):
                 self.refusal = self._without_instance(found)
                 return
             self._status, self._error, self.mirror = 0, "", None
-            self._retry_after_s = 0.0
+            self._retry_after_s, self._is_marked = 0.0, False
             self._start_attempt(
                 target.pool_of(found, self._plan, now_s).pick(facts), NO_PERMIT, now_s
             )
@@ -715,7 +722,7 @@ class GovernedCall(LimitedRequest):
             return NO_ANSWER
         if self.refusal.kind in ("switch", "breaker"):
             self._runtime.counts.refused[self._target.name, self.refusal.rule, True] += 1
-        return SWITCHED if self.refusal.kind == "switch" else REFUSED
+        return _REFUSAL_CLASSES.get(self.refusal.kind, REFUSED)
 
     def _on_outcome(self, status: int, error: str) -> float | None:
         with self._runtime.lock:
@@ -732,13 +739,14 @@ class GovernedCall(LimitedRequest):
             circuit, self._circuit = self._circuit, None
             if circuit is not None:
                 group = circuit.group
-                failed = error in group.errors if error else status in group.statuses
+                failed = group.is_failure(status, error, is_marked=self._is_marked)
                 took_s = now_s - self._attempt_s
                 if took_s < FAIR_ATTEMPT_S and self._is_cut_short(error, now_s):
                     circuit.abandon(self._permit)
                 else:
                     circuit.record(self._permit, failed or took_s > group.slow_s, now_s)
-            if not is_answered and (error or status in self._plan.retry_statuses):
+            is_named = self._is_marked and "marked" in self._plan.retry.on
+            if not is_answered and (error or is_named or status in self._plan.retry_statuses):
                 pause_s = self._maybe_plan_retry(now_s)
                 if pause_s is not None:
                     return pause_s
@@ -778,7 +786,7 @@ class GovernedCall(LimitedRequest):
             elif is_cut_short or error == "cancelled":
                 circuit.abandon(permit)
             else:
-                failed = error in group.errors if error else status in group.statuses
+                failed = group.is_failure(status, error, is_marked=self._is_marked)
                 circuit.record(permit, failed, now_s)
 
     def _is_cut_short(self, error: str, now_s: float) -> bool:
@@ -895,7 +903,7 @@ class GovernedCall(LimitedRequest):
             self._target.name,
             self._route,
             facts.method,
-            outcome_class,
+            marked(outcome_class) if self._is_marked else outcome_class,
             facts.lane,
             self._version,
             side,
@@ -903,6 +911,8 @@ class GovernedCall(LimitedRequest):
 
     def _count_attempt(self, now_s: float) -> None:
         outcome_class = STATUS_CLASSES.get(self._status, self._unanswered_class)
+        if self._is_marked:
+            outcome_class = marked(outcome_class)
         key = self._facts.caller, self._target.name, self.upstream.id, self._version, outcome_class
         self._runtime.counts.add_attempt(key, now_s - self._attempt_s)
 

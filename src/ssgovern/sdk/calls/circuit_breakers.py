@@ -223,6 +223,12 @@ class BreakerGroup:
     def __repr__(self) -> str:
         return f"<BreakerGroup {self.rule.id} open={list(self.opened)}>"
 
+    def is_failure(self, status: int, error: str, *, is_marked: bool) -> bool:
+        """Whether an outcome counts against the callee. `error` is empty for a response."""
+        if error:
+            return error in self.errors
+        return status in self.statuses or (is_marked and bool(self.rule.failure.marked))
+
     def configure(self, rule: BreakerRule) -> None:
         """Apply new settings. Circuits keep their counts and their state."""
         self.rule = rule

@@ -129,6 +129,7 @@ class CallContext:
         "identity",
         "is_sampled",
         "lane",
+        "marks",
         "on_call_outcome",
         "thread",
         "xid",
@@ -158,6 +159,8 @@ class CallContext:
         the first entry is enough to tell whether any call has been reported. Copies of the context
         share the list.
         """
+        self.marks: list[str] = []
+        """Why the request has failed, whatever its status. Copies of the context share the list."""
         self.deadline: list[float] | None = None
         """The request's deadline in monotonic time, wrapped in a list.
 

@@ -29,11 +29,13 @@ from ssgovern.sdk.calls.plans import (
 from ssgovern.sdk.calls.records.counts import (
     ABANDONED,
     CALLEE_SIDE,
+    MARKED,
     OTHER,
     REFUSED,
     STATUS_CLASSES,
     CallSpan,
     SeriesKey,
+    marked,
     template_of,
 )
 from ssgovern.sdk.calls.records.spans import RELATED, span_of_call
@@ -159,12 +161,13 @@ class Admission(LimitedRequest):
         if not route:
             # Do not count unknown paths by name: scanners send arbitrary ones.
             route = OTHER if status == 404 else facts.rpc or template_of(facts.path)
+        outcome = STATUS_CLASSES.get(status, ABANDONED) if self.refusal is None else REFUSED
         key = (
             facts.caller,
             guard.name,
             route,
             facts.method,
-            STATUS_CLASSES.get(status, ABANDONED) if self.refusal is None else REFUSED,
+            marked(outcome) if self.context.marks else outcome,
             facts.lane,
             guard.version,
             CALLEE_SIDE,
@@ -243,12 +246,13 @@ class Admission(LimitedRequest):
             version=key[6],
             address=self._facts.ip,
             status=status,
-            error="" if refusal is None else refusal.kind,
+            error=next(iter(context.marks), "") if refusal is None else refusal.kind,
             rule="" if refusal is None else refusal.rule,
             attempts=context.attempt,
             started_s=self._started_s + wall_ahead_s,
             duration_s=duration_s,
             kept=kept or RELATED,
             transaction=context.began or context.xid,
+            is_marked=key[4] > MARKED,
         )
         sink(span)

@@ -26,6 +26,7 @@ from yarl import URL
 
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.calls.records.counts import MARK_HEADER
 from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.aiohttp_connector import limit_idle_time
 from ssgovern.sdk.hooks.attempts import AsyncAttempts
@@ -161,6 +162,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         if deadlines.remove(task, None) is None:
             task.uncancel()
         self.status, self.retry_after = response.status, response.headers.get("retry-after")
+        self.is_marked = MARK_HEADER in response.headers
         return response
 
     def _aim(self, upstream: Upstream) -> None:

@@ -229,7 +229,9 @@ def _note(error: Exception, explanation: str) -> None:
 
 
 def _pause_after_answer(exchange: Exchange[Response], call: GovernedCall) -> float | None:
-    return None if exchange.status is None else call.answered(exchange.status, exchange.retry_after)
+    if exchange.status is None:
+        return None
+    return call.answered(exchange.status, exchange.retry_after, is_marked=exchange.is_marked)
 
 
 def _pause_after(

@@ -14,6 +14,7 @@ from typing import Any
 
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.calls.records.counts import MARK_HEADER
 from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.exchange import (
     MIRROR_TIMEOUT_S,
@@ -219,6 +220,7 @@ class _HttpxExchange(Exchange[Any]):
         """Record what the head of an attempt's response says."""
         self.status = response.status_code
         self.retry_after = response.headers.get("retry-after") if response.is_error else None
+        self.is_marked = MARK_HEADER in response.headers
         version = response.extensions.get("http_version")
         if attempt.lease is not None and version == b"HTTP/2":
             self._setup.transports.keep_http2(attempt.lease)

@@ -20,6 +20,7 @@ from urllib3.exceptions import ConnectTimeoutError, ProxyError, ReadTimeoutError
 
 from ssgovern.errors import DeadlineExceededError, SsGovernError
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
+from ssgovern.sdk.calls.records.counts import MARK_HEADER
 from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.attempts import BlockingAttempts
 from ssgovern.sdk.hooks.exchange import (
@@ -155,6 +156,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
             stream=bool(self._options.get("stream")),
         )
         self.status, self.retry_after = response.status_code, response.headers.get("retry-after")
+        self.is_marked = MARK_HEADER in response.headers
         return response
 
     def discard(self, response: requests.Response) -> None:

@@ -7,6 +7,8 @@ from typing import Literal, NamedTuple
 
 from ssgovern.sdk.calls.records.counts import (
     CALLEE_SIDE,
+    LIMITED,
+    MARKED,
     NO_ANSWER,
     REFUSED,
     RETRIED_SIDE,
@@ -68,13 +70,13 @@ def kind_of(series: CallSeries) -> CallKind:
     """Return the kind under which a series is reported."""
     is_incoming, status_class = series.side == CALLEE_SIDE, series.status_class
     if status_class == REFUSED:
-        # A refusal by the callee is reported as a 4xx, because the callee answers 429. A refusal by
-        # the caller itself is reported as unanswered, so that calls stopped by an open breaker do
-        # not look healthy.
+        # A refusal by the callee is reported as a 4xx, because the callee answers 429. A call that
+        # the caller's open breaker stops is reported as unanswered, so that it does not look
+        # healthy.
         status_class = _TURNED_AWAY if is_incoming else NO_ANSWER
-    elif status_class == SWITCHED:
-        # Do not count a switch's answer as an error. Otherwise an error alarm that turned the
-        # switch on could never clear.
+    elif status_class in (SWITCHED, LIMITED):
+        # A caller's limit says nothing about the callee. If a switch's answer were an error, the
+        # alarm that turned the switch on could never clear.
         status_class = _TURNED_AWAY
     peer = series.caller if is_incoming else series.callee
     kind = CallKind(
@@ -113,7 +115,8 @@ def add_calls(
         peer=encodable(kind.peer),
         route=encodable(kind.route),
         method=encodable(kind.method),
-        status_class=kind.status_class,
+        status_class=kind.status_class % MARKED,
+        is_marked=kind.status_class > MARKED,
         lane=kind.lane,
         version=encodable(kind.version),
         instance=encodable(kind.instance),
@@ -129,7 +132,7 @@ def add_span(report: pb.TelemetryReport, span: CallSpan) -> None:
     attributes = {
         "http.request.method": "" if is_task else span.method,
         "http.response.status_code": "" if is_task else str(span.status or ""),
-        "error.type": span.error,
+        "error.type": span.error or ("marked" if span.is_marked else ""),
         "network.peer.address": span.address,
         "service.version": span.version,
         "ssg.rule": span.rule,
@@ -146,7 +149,7 @@ def add_span(report: pb.TelemetryReport, span: CallSpan) -> None:
         kind=_CONSUMER if is_task else _SERVER if is_incoming else _CLIENT,
         start_us=round(span.started_s * 1e6),
         duration_us=round(span.duration_s * 1e6),
-        failed=has_failed and span.error != "switch",
+        failed=span.is_marked or (has_failed and span.error not in ("switch", "limit")),
         peer=encodable(span.caller if is_incoming else span.callee),
         route=encodable(span.route),
         lane=span.lane,

@@ -9,6 +9,7 @@ intervals instead, and are dropped only if there are too many kinds of calls.
 
 from __future__ import annotations
 
+import sys
 from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
@@ -196,6 +197,7 @@ class ReportOutbox:
     def _next_report(self) -> pb.TelemetryReport:
         self._sequence += 1
         report = pb.TelemetryReport(reporter=self._reporter, sequence=self._sequence)
+        report.marking = "sdk" if "ssgovern.failures" in sys.modules else ""
         cells = 0
         while self._intervals and cells < _CELLS_PER_REPORT:
             interval = self._intervals.pop(0)

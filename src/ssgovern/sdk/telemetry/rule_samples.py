@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from ssgovern.sdk.calls.records.counts import (
     CALLEE_SIDE,
     CELLS_PER_DOUBLING,
+    LIMITED,
     REFUSED,
     RETRIED_SIDE,
     SWITCHED,
@@ -44,7 +45,7 @@ class RuleSampler:
             callee = ("service", series.callee)
             amount: float = series.calls
             key: _Series
-            if series.status_class in (REFUSED, SWITCHED):
+            if series.status_class in (REFUSED, SWITCHED, LIMITED):
                 at = ("at", "callee" if series.side == CALLEE_SIDE else "caller")
                 key = "process.calls.refused", (at, callee)
             elif series.side == RETRIED_SIDE:

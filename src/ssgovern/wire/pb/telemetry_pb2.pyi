@@ -8,7 +8,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class TelemetryReport(_message.Message):
-    __slots__ = ("reporter", "sequence", "sent_ms", "namespace", "service", "instance", "version", "machine", "calls", "spans", "logs", "samples", "losses", "retried", "attempts", "ejected", "waiting", "rules")
+    __slots__ = ("reporter", "sequence", "sent_ms", "namespace", "service", "instance", "version", "machine", "calls", "spans", "logs", "samples", "losses", "retried", "attempts", "ejected", "waiting", "rules", "marking")
     REPORTER_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     SENT_MS_FIELD_NUMBER: _ClassVar[int]
@@ -27,6 +27,7 @@ class TelemetryReport(_message.Message):
     EJECTED_FIELD_NUMBER: _ClassVar[int]
     WAITING_FIELD_NUMBER: _ClassVar[int]
     RULES_FIELD_NUMBER: _ClassVar[int]
+    MARKING_FIELD_NUMBER: _ClassVar[int]
     reporter: bytes
     sequence: int
     sent_ms: int
@@ -45,10 +46,11 @@ class TelemetryReport(_message.Message):
     ejected: _containers.RepeatedCompositeFieldContainer[ReportedCalls]
     waiting: _containers.RepeatedCompositeFieldContainer[ReportedCalls]
     rules: _containers.RepeatedCompositeFieldContainer[ReportedRule]
-    def __init__(self, reporter: _Optional[bytes] = ..., sequence: _Optional[int] = ..., sent_ms: _Optional[int] = ..., namespace: _Optional[str] = ..., service: _Optional[str] = ..., instance: _Optional[str] = ..., version: _Optional[str] = ..., machine: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., spans: _Optional[_Iterable[_Union[ReportedSpan, _Mapping]]] = ..., logs: _Optional[_Iterable[_Union[ReportedLog, _Mapping]]] = ..., samples: _Optional[_Iterable[_Union[ReportedSample, _Mapping]]] = ..., losses: _Optional[_Iterable[_Union[ReportedLoss, _Mapping]]] = ..., retried: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., attempts: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., ejected: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., rules: _Optional[_Iterable[_Union[ReportedRule, _Mapping]]] = ...) -> None: ...
+    marking: str
+    def __init__(self, reporter: _Optional[bytes] = ..., sequence: _Optional[int] = ..., sent_ms: _Optional[int] = ..., namespace: _Optional[str] = ..., service: _Optional[str] = ..., instance: _Optional[str] = ..., version: _Optional[str] = ..., machine: _Optional[str] = ..., calls: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., spans: _Optional[_Iterable[_Union[ReportedSpan, _Mapping]]] = ..., logs: _Optional[_Iterable[_Union[ReportedLog, _Mapping]]] = ..., samples: _Optional[_Iterable[_Union[ReportedSample, _Mapping]]] = ..., losses: _Optional[_Iterable[_Union[ReportedLoss, _Mapping]]] = ..., retried: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., attempts: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., ejected: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., waiting: _Optional[_Iterable[_Union[ReportedCalls, _Mapping]]] = ..., rules: _Optional[_Iterable[_Union[ReportedRule, _Mapping]]] = ..., marking: _Optional[str] = ...) -> None: ...
 
 class ReportedCalls(_message.Message):
-    __slots__ = ("time_ms", "is_incoming", "peer", "route", "method", "status_class", "lane", "version", "cells", "counts", "instance")
+    __slots__ = ("time_ms", "is_incoming", "peer", "route", "method", "status_class", "lane", "version", "cells", "counts", "instance", "is_marked")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     IS_INCOMING_FIELD_NUMBER: _ClassVar[int]
     PEER_FIELD_NUMBER: _ClassVar[int]
@@ -60,6 +62,7 @@ class ReportedCalls(_message.Message):
     CELLS_FIELD_NUMBER: _ClassVar[int]
     COUNTS_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
+    IS_MARKED_FIELD_NUMBER: _ClassVar[int]
     time_ms: int
     is_incoming: bool
     peer: str
@@ -71,7 +74,8 @@ class ReportedCalls(_message.Message):
     cells: _containers.RepeatedScalarFieldContainer[int]
     counts: _containers.RepeatedScalarFieldContainer[int]
     instance: str
-    def __init__(self, time_ms: _Optional[int] = ..., is_incoming: _Optional[bool] = ..., peer: _Optional[str] = ..., route: _Optional[str] = ..., method: _Optional[str] = ..., status_class: _Optional[int] = ..., lane: _Optional[str] = ..., version: _Optional[str] = ..., cells: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., instance: _Optional[str] = ...) -> None: ...
+    is_marked: bool
+    def __init__(self, time_ms: _Optional[int] = ..., is_incoming: _Optional[bool] = ..., peer: _Optional[str] = ..., route: _Optional[str] = ..., method: _Optional[str] = ..., status_class: _Optional[int] = ..., lane: _Optional[str] = ..., version: _Optional[str] = ..., cells: _Optional[_Iterable[int]] = ..., counts: _Optional[_Iterable[int]] = ..., instance: _Optional[str] = ..., is_marked: _Optional[bool] = ...) -> None: ...
 
 class ReportedRule(_message.Message):
     __slots__ = ("time_ms", "callee", "source", "rule", "passed", "refused", "resource", "resource_type", "failed", "completed", "completed_ms")

@@ -290,3 +290,29 @@ def test_the_time_in_which_a_collector_was_missing_is_a_gap(stores: Stores) -> N
     for now_ms in (NOW_MS - 10_000, NOW_MS):
         counted = asyncio.run(reader.counts("default", "orders", NOW_MS - 90_000, now_ms))
         assert counted.gaps == [(NOW_MS - 50_000, NOW_MS - 10_000)]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "failed"), [("a", "a", (4, 1)), ("", "a", (0, 0)), ("a", "b", (0, 0))]
+)
+def test_marked_failures_count_only_if_both_versions_mark_alike(
+    stores: Stores, old: str, new: str, failed: tuple[int, int]
+) -> None:
+    """Their caller knows only the status, which still counts. A dependency's mark is no sign."""
+    stores.send("report", report("edge", attempts=[made(10, "a", "v1"), made(10, "b", "v2", 4)]))
+    for instance, version, marking, status, bad in (("a", "v1", old, 2, 1), ("b", "v2", new, 4, 4)):
+        fields = {"is_incoming": True, "version": version, "route": "/", "status_class": status}
+        own = [
+            calls("edge", [0.01] * (10 - bad), AT_MS, **fields),
+            calls("edge", [0.01] * bad, AT_MS, is_marked=bool(marking), **fields),
+            calls("stock", [0.01], AT_MS, is_marked=bool(marking)),
+        ]
+        body = report("orders", instance=instance, version=version, marking=marking, calls=own)
+        stores.now_ms = AT_MS
+        stores.send("report", body)
+    stores.now_ms = NOW_MS
+    interval = judged(stores)
+    [route] = (interval.routes or {}).values()
+    assert (interval.new.failed, interval.old.failed) == failed
+    assert (route.new.failed, route.old.failed, route.new.total) == (*failed, 10)
+    assert (interval.new.count("4xx"), interval.new.count("dependencies")) == (10, 0)

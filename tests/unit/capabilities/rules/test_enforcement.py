@@ -434,6 +434,10 @@ def starter(name: str, *stated: str) -> Subscriber:
     [
         (_BREAKER, _FULL, "enforced"),
         (_BREAKER, KINDS, "not-enforced basic-mode"),
+        (("breaker", "{failure: {marked: true}}"), (*_FULL, "marked"), "enforced"),
+        (("breaker", "{failure: {marked: true}}"), _FULL, "partly-enforced blind-to-marks"),
+        (("breaker", "{failure: {marked: false}}"), _FULL, "enforced"),
+        (("call", "{retry: {on: [marked]}}"), _FULL, "partly-enforced blind-to-marks"),
         (("call", "{balance: {warmup: 1m}}"), _FULL, "enforced"),
         (("route", "{fault: {delay: 1s}}"), KINDS, "not-enforced basic-mode"),
         (("route", "{mirror: {to: {version: b}}}"), _FULL, "not-enforced unsupported"),

@@ -63,7 +63,7 @@ class KilledError(Exception):
 
 class AlarmWorld:
     """The nodes, the data and the receiver. In a story, `x` is a bad interval, `.` a good one, and
-    a space one without data.
+    a space one without data. In an interval `m`, all calls are marked failures.
     """
 
     def __init__(self, type_: str = "webhook", *, repeats: bool = False) -> None:
@@ -167,10 +167,12 @@ class AlarmWorld:
             data["prod"].instances = {"orders": int(self.story[-1:] != "x")}
             for window_s in windows_s:
                 if letters := story[-window_s // 10 :].replace(" ", ""):
-                    calls, errors = (self.calls * n for n in (len(letters), letters.count("x")))
-                    fields: Any = {"calls": calls, "errors": errors}
-                    figures = CallFigures.model_construct(**fields)
-                    data["prod"].calls["service", window_s] = {("orders", ""): [figures]}
+                    sides = {"xm": data["prod"].calls, "x": data["prod"].unmarked_calls}
+                    for bad, windows in sides.items():
+                        errors = self.calls * sum(map(letters.count, bad))
+                        fields: Any = {"calls": self.calls * len(letters), "errors": errors}
+                        figures = CallFigures.model_construct(**fields)
+                        windows["service", window_s] = {("orders", ""): [figures]}
         return Measurements(found)
 
     async def notices(self, kinds: Sequence[str], since_ms: int) -> Sequence[Notice]:
@@ -438,6 +440,24 @@ def test_a_switch_follows_its_alarm(calm: str, later: str) -> None:
     assert world.switched == [True]
     world.play(later)
     assert (world.switched, world.ledger.holds) == ([True, False], [])
+
+
+@pytest.mark.parametrize(("field", "switched"), [("", []), (", marked: true", [True])])
+def test_marked_failures_turn_on_only_a_switch_that_asks(field: str, switched: list[bool]) -> None:
+    """The alarm fires either way. Other failures must still last for `for`, as they did before."""
+    world, switch = AlarmWorld(), rule_of("switch", SWITCH.replace("30s", f"30s{field}"))
+    world.switches = [PlacedSwitch("prod", "default", "orders", switch)]
+    assert (world.play("mmmmmxxm"), world.switched) == (["firing"], switched)
+    world.play("xxx")
+    assert world.switched == [True]
+
+
+def test_an_alarm_can_ignore_marked_failures() -> None:
+    """This is the way back for one alarm."""
+    world = AlarmWorld()
+    rule = rule_of("alarm", RULE.replace("over:", "marked: false, over:"))
+    world.alarm_rules["prod", "*", "errors"] = rule
+    assert (world.play("mmmmm"), world.play("xxx")) == ([], ["firing"])
 
 
 def test_the_ledger_bounds_its_holds_and_rules(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -180,6 +180,7 @@ class FollowedBreaker(_FollowedRule):
     status: list[str] = Field(description="the statuses and classes (5xx) that are failures")
     errors: list[str]
     slower_than_s: float | None
+    marked: bool = Field(description="whether a response with the header ssg-failed is a failure")
     ratio: float | None
     of_at_least: int
     within_s: float

@@ -237,6 +237,7 @@ def _breaker(rule: model.BreakerRule) -> bodies.FollowedBreaker:
         status=[*rule.failure.status],
         errors=[*rule.failure.errors],
         slower_than_s=rule.failure.slower_than_s,
+        marked=bool(rule.failure.marked),
         ratio=rule.open_when.ratio,
         of_at_least=rule.open_when.of_at_least,
         within_s=rule.open_when.within_s,

@@ -10,6 +10,9 @@ from ssgovern.sdk.rules.language.grammar import RULES
 from ssgovern.sdk.rules.language.roles import checksum
 from ssgovern.sdk.rules.language.values import RuleSyntaxError
 
+FIRST_TEXTS = {"breaker": {"marked": "true"}}
+"""The texts of a new rule's form that differ from the defaults of the language."""
+
 
 def of_new_rule(kind: str, given: Mapping[str, Any]) -> dict[str, Any]:
     """Complete a rule. Without a name, it would show the figures of its position's last rule."""

@@ -44,6 +44,7 @@ def _group(name: str, *fields: RuleField) -> tuple[RuleField, ...]:
 
 
 _KEYS = ("header:x-user", "cookie:uid")
+_RETRY_CAUSES = ("connect", "reset", "timeout", "5xx", "marked")
 _OWN_METRIC = f"metric:{','.join(STATS)}"
 STICKY = RuleField("sticky", ("sticky",), choices=_KEYS)
 HOSTS = RuleField("hosts", ("hosts",), "list", "shop.example.com", existing="hosts")
@@ -81,7 +82,7 @@ _LAYOUTS: Mapping[str, tuple[RuleField, ...]] = {
     "call": (
         RuleField("timeout", ("timeout",), example="1s"),
         RuleField("retries", ("retry", "attempts"), "retries"),
-        RuleField("causes", ("retry", "on"), "list", "", ("connect", "reset", "timeout", "5xx")),
+        RuleField("causes", ("retry", "on"), "list", "", _RETRY_CAUSES),
         *_REQUESTS,
         *_group(
             "retrying",
@@ -117,6 +118,7 @@ _LAYOUTS: Mapping[str, tuple[RuleField, ...]] = {
         RuleField("opens", ("level",), "choice", "instance"),
         RuleField("ratio", ("open-when", "ratio"), example="50%"),
         RuleField("pause", ("open-for",), example="5s"),
+        RuleField("marked", ("failure", "marked"), "flag", "false"),
         *_REQUESTS,
         *_group(
             "failures",

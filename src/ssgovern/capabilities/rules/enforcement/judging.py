@@ -26,7 +26,7 @@ from ssgovern.sdk.rules.enforcers import reports
 from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
 from ssgovern.sdk.rules.enforcers.envoy import ENVOY
 from ssgovern.sdk.rules.enforcers.grpc import GRPC
-from ssgovern.sdk.rules.enforcers.sdk import SDK, features_of
+from ssgovern.sdk.rules.enforcers.sdk import MARKS, SDK, features_of
 from ssgovern.sdk.rules.enforcers.starter import (
     BASIC_STARTER,
     CLOSABLE_GAPS,
@@ -80,6 +80,8 @@ def process_statuses(
         if isinstance(rule, BreakerRule) and (unable := without_ejection(rule, evidence)):
             overruled = {ProcessStatus(each.process) for each in unable}
             found = [each for each in found if each not in overruled] + unable
+        if found and evidence.has_marked_failures and overlooks_marks(rule):
+            found.append(ProcessStatus("", "ignores-marks", evidence.service))
         is_absent = not (evidence.instances or document.service == EVERY_SERVICE)
         is_for_sentinel = isinstance(rule, LimitRule | BreakerRule | SwitchRule)
         if not found and is_absent and is_for_sentinel and evidence.group != DEFAULT_GROUP:
@@ -99,6 +101,13 @@ def process_statuses(
     if not (evidence.instances or _starters_applying(rule, evidence)):
         found += of_sentinel.of_unregistered(rule, evidence)
     return found or [ProcessStatus("", "no-instances")]
+
+
+def overlooks_marks(rule: Rule) -> bool:
+    """Whether a rule is a breaker on failed responses that says nothing about marked ones."""
+    return (
+        isinstance(rule, BreakerRule) and rule.failure.marked is None and bool(rule.failure.status)
+    )
 
 
 def proxies_calling(evidence: ServiceEvidence) -> list[Subscriber]:
@@ -159,7 +168,9 @@ def _of_follower(
     client: Subscriber, alone: RuleDocument, evidence: ServiceEvidence
 ) -> ProcessStatus:
     [rule], name = alone.rules, name_of(client)
-    if unknown := features_of(alone) - {*client.features}:
+    unknown = features_of(alone) - {*client.features}
+    # An older starter reads the rest of such a rule, while an older SDK rejects all of it.
+    if unknown and not (unknown == {MARKS} and _is_poller(client)):
         return ProcessStatus(name, "too-old", ", ".join(sorted(unknown)))
     gaps = reports.unobeyed(alone, client.features, client.service)
     is_basic = BASIC_STARTER in reports.enforcers_of(client.features)
@@ -180,6 +191,8 @@ def _of_follower(
         cause = "request-factory" if needs_factory else "partly-supported"
         cause = "basic-mode-in-part" if needs_mode else cause
         return _of_gaps(client, gaps, "setting-off-in-part", cause)
+    if unknown and not (isinstance(rule, BreakerRule) and rule.failure.marked is False):
+        return ProcessStatus(name, "blind-to-marks")
     if isinstance(rule, SwitchRule | BreakerRule) and rule.fallback and report is not None:
         # An SDK warns about a document only if it lacks one of its fallbacks.
         is_lacked = report.warning and roles.having(rule.fallback) not in client.roles

@@ -198,6 +198,25 @@ CAUSES = {
         ),
         Text("Use Dubbo's `mock`, or catch the exception", "请使用 Dubbo 的 `mock`，或捕获该异常"),
     ),
+    "ignores-marks": ShortfallCause(
+        "partly-enforced",
+        Text(
+            "{detail} has marked failures, such as exceptions answered with status 200, and this"
+            " breaker ignores them",
+            "{detail} 有被标记的失败（例如以状态码 200 应答的异常），而此熔断器不计入它们",
+        ),
+        Text(
+            "Set `failure: {{marked: true}}` to count them, or `false` to keep ignoring them",
+            "请设置 `failure: {{marked: true}}` 以计入它们，或设为 `false` 以继续忽略",
+        ),
+    ),
+    "blind-to-marks": ShortfallCause(
+        "partly-enforced",
+        Text(
+            "its starter is too old to see marked failures", "它的 starter 太旧，看不到被标记的失败"
+        ),
+        Text("Upgrade the starter", "请升级 starter"),
+    ),
     "no-fallback-bean": ShortfallCause(
         "partly-enforced",
         Text("it lacks the fallback {detail}", "它没有降级函数 {detail}"),

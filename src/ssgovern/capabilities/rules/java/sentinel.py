@@ -319,7 +319,7 @@ def _breaker(rule: BreakerRule, service: str) -> SentinelRule:
     # Lower the threshold very slightly. Sentinel's breaker opens only above its threshold, whereas
     # ours opens on reaching it.
     threshold = max(0.0, round(when.ratio - 1e-9, 9))
-    failure = rule.failure
+    failure = replace(rule.failure, marked=None)
     if failure.slower_than_s is None:
         require(failure == _EVERY_FAILURE, "it counts every exception: leave 'failure' out")
         return SentinelRule("degrade", {**common, "grade": _ERROR_RATIO, "count": threshold})

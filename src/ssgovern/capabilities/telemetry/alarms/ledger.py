@@ -81,6 +81,8 @@ class TrackedAlarm(AlarmFacts):
     """One rule applied to one service, or to one of its subjects."""
 
     progress: AlarmProgress = Field(default_factory=AlarmProgress)
+    unmarked: AlarmProgress | None = None
+    """If a switch follows it, the state that it would have without marked failures."""
     since_ms: int = 0
     """When the alarm entered its current phase."""
     episode: int = 0

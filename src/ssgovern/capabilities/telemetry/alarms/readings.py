@@ -51,6 +51,7 @@ _WINDOW_S, _QUIET_WINDOW_S = 60, 300
 
 Subject = tuple[str, str]
 """The subject of a reading: a service or `*`, and a route, version, instance, machine or ""."""
+CallWindows = dict[tuple[str, int], dict[Subject, list[CallFigures]]]
 Combine = Callable[[list[float]], float]
 
 
@@ -83,8 +84,10 @@ class IntervalData:
     """The telemetry of one namespace, up to the end of one interval."""
 
     end_ms: int = 0
-    calls: dict[tuple[str, int], dict[Subject, list[CallFigures]]] = field(default_factory=dict)
+    calls: CallWindows = field(default_factory=dict)
     """For each `on` and window in seconds, the calls as the callee and as its callers saw them."""
+    unmarked_calls: CallWindows = field(default_factory=dict)
+    """Like `calls`, for the conditions that count a marked failure by its status."""
     of_rules: dict[str, list[SampleSeries]] = field(default_factory=dict)
     rule_counts: dict[int, list[RuleCounts]] = field(default_factory=dict)
     """For each window in seconds, the calls that rules have passed and refused."""
@@ -218,7 +221,8 @@ def _over(
         for series in interval.of_rules.get(name, ()):
             total = sum(mean for time_ms, mean, _ in series.points if time_ms >= since_ms)
             by_rules[labels_of(series.labels).get("service", "")] += total
-    measured = interval.calls.get((when.on, window_s), {})
+    sides_of = interval.calls if when.marked else interval.unmarked_calls
+    measured = sides_of.get((when.on, window_s), {})
     if when.metric == "refused-ratio":
         ratios = refused_ratios(
             {service: max(e.calls for e in sides) for (service, _), sides in measured.items()},

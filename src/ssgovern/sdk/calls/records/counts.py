@@ -28,12 +28,16 @@ NO_ANSWER = 0
 REFUSED = 6
 SWITCHED = 7
 ABANDONED = 8
+LIMITED = 9
 """Extra status classes. The ordinary classes, 1 to 5, stand for the HTTP statuses 1xx to 5xx.
 
 `NO_ANSWER` means an error or a time-out, and `ABANDONED` that the caller left before the answer
-began. `SWITCHED` means that a switch answered the call. `REFUSED` means that a rule other than a
-switch refused or answered it.
+began. `SWITCHED` means that a switch answered the call, and `LIMITED` that a limit of the caller
+refused it. `REFUSED` means that another rule refused or answered it.
 """
+MARKED = 10
+"""Added to the class of a response below 500 that its service has marked as failed."""
+MARK_HEADER = "ssg-failed"
 CLOSED_STATUS = 499
 """The status of a gRPC stream that its caller has closed."""
 NOT_MODIFIED = 304
@@ -115,8 +119,8 @@ class CallSpan(NamedTuple):
     error: str
     """Why the call failed, or "" if there was no error.
 
-    One of `connect`, `refused`, `reset`, `timeout` and `cancelled`, or the kind of a rule's
-    refusal.
+    One of `connect`, `refused`, `reset`, `timeout` and `cancelled`, the kind of a rule's refusal,
+    or for a marked failure `marked` or the class of its exception.
     """
     rule: str
     attempts: int
@@ -125,6 +129,7 @@ class CallSpan(NamedTuple):
     duration_s: float
     kept: str
     transaction: str = ""
+    is_marked: bool = False
 
 
 class CallCounts:
@@ -193,7 +198,7 @@ class CallCounts:
         """Return the reason for reporting a call's span, or "" if the span is not reported."""
         if is_sampled:
             return "sampled"
-        if key[4] in (NO_ANSWER, ABANDONED, 5):
+        if key[4] in (NO_ANSWER, ABANDONED, 5) or key[4] > MARKED:
             return "error"
         return "slow" if duration_s > self._slow_s.get(key, SLOW_DEFAULT_S) else ""
 
@@ -229,6 +234,11 @@ class CallCounts:
         else:
             self._per_callee[callee] = known + 1
         return self._series.setdefault(key, {})
+
+
+def marked(status_class: int) -> int:
+    """Return the class of a marked response. Other outcomes keep their class."""
+    return status_class + MARKED if 1 <= status_class <= 4 else status_class
 
 
 def quantile_s(cells: dict[int, int], share: float) -> float:

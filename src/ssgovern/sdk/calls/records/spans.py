@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from ssgovern.sdk.calls.records.counts import CALLER_SIDE, CallSpan, SeriesKey
+from ssgovern.sdk.calls.records.counts import CALLER_SIDE, MARKED, CallSpan, SeriesKey
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.selection.balancing import Upstream
 
@@ -44,4 +44,5 @@ def span_of_call(call: EndedCall, parent_id: str, wall_ahead_s: float) -> CallSp
         started_s=started_s + wall_ahead_s,
         duration_s=duration_s,
         kept=kept or RELATED,
+        is_marked=key[4] > MARKED,
     )

@@ -48,6 +48,7 @@ ENVOY = Enforcer(
         "call.connections": "max idle",
         "limit": "at by rate burst concurrency shared alone answer",
         "breaker": "open-for longest never-more-than",
+        "breaker.failure": "marked",
         "breaker.open-when": "ratio of-at-least within in-a-row",
         "switch": "auto answer",
         "lane": "members otherwise",

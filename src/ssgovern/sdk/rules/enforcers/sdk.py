@@ -6,7 +6,7 @@ from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.enforcers.support import Enforcer
 from ssgovern.sdk.rules.language.fields import TRAFFIC_KINDS, used_fields
 from ssgovern.sdk.rules.language.matching import is_template
-from ssgovern.sdk.rules.language.model import RuleDocument, paths_of
+from ssgovern.sdk.rules.language.model import CallRule, RuleDocument, paths_of
 
 SDK = Enforcer(
     "SDK",
@@ -23,7 +23,7 @@ SDK = Enforcer(
         "limit": "at by rate burst concurrency wait shared alone answer",
         "limit.adaptive": "median loop-lag least most",
         "breaker": "level open-for longest never-more-than fallback answer",
-        "breaker.failure": "status errors slower-than",
+        "breaker.failure": "status errors slower-than marked",
         "breaker.open-when": "ratio of-at-least within in-a-row",
         "breaker.probe": "calls http every",
         "switch": "auto fallback answer",
@@ -40,7 +40,9 @@ _NEWER_FIELDS = {
     "probe": "breaker.probe.http",
 }
 """A name here lets a publish warn of older clients. Without one, they report a rejection later."""
-KNOWN_FEATURES = (*TRAFFIC_KINDS, *_NEWER_FIELDS, "concurrency-0", "path-template")
+MARKS = "marked"
+"""The feature of a client whose breakers and retries can count marked failures."""
+KNOWN_FEATURES = (*TRAFFIC_KINDS, *_NEWER_FIELDS, "concurrency-0", "path-template", MARKS)
 """The features that this release can read."""
 
 
@@ -55,6 +57,9 @@ def features_of(document: RuleDocument) -> set[str]:
         features.add(document.kind)
         if used.get("limit.concurrency") == 0:
             features.add("concurrency-0")
+        retried = rule.retry.on if isinstance(rule, CallRule) and rule.retry else ()
+        if "breaker.failure.marked" in used or "marked" in retried:
+            features.add(MARKS)
         if any(map(is_template, paths_of(rule))):
             features.add("path-template")
     return features

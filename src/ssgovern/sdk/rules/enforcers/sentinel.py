@@ -20,7 +20,10 @@ SENTINEL = Enforcer(
         "breaker.open-when": "ratio of-at-least within",
         "switch": "auto",
     },
-    (Gap("fallback", "switch.fallback breaker.fallback", "the call raises an exception"),),
+    (
+        Gap("fallback", "switch.fallback breaker.fallback", "the call raises an exception"),
+        Gap("marked", "breaker.failure.marked", "it counts only the exceptions of the call"),
+    ),
     {
         **dict.fromkeys(("match.path", "match.rpc"), _ONE),
         **dict.fromkeys(("match.any", "match.not"), _OF_CALLERS),

@@ -40,7 +40,7 @@ _OBEYS_IN_FULL = {
     "limit": "at by rate burst concurrency wait shared alone answer",
     "limit.adaptive": "median least most",
     "breaker": "level open-for longest never-more-than fallback answer",
-    "breaker.failure": "status errors slower-than",
+    "breaker.failure": "status errors slower-than marked",
     "breaker.open-when": "ratio of-at-least within in-a-row",
     "breaker.probe": "calls http every",
     "switch": "auto fallback answer",

@@ -16,6 +16,7 @@ from ssgovern.sdk.rules.language.values import (
     amount,
     choice,
     expected,
+    flag,
     inside,
     pause,
     share,
@@ -150,6 +151,7 @@ def fields(patterns: Read[Patterns]) -> Fields:
                 "要监视的接口、版本、实例或机器。留空表示全部。",
             ),
         ),
+        "marked": Field("marked", flag, Text("Count marked failures", "计入被标记的失败")),
         "name": Field("name", _metric_name, Text("Metric name", "指标名称")),
         "stat": Field("stat", choice(*_ALL_STATS), Text("Statistic", "统计值")),
         "where": Field(
@@ -173,6 +175,8 @@ def condition(**given: Any) -> AlarmCondition:
         raise RuleSyntaxError(f"on: {on} has only the metrics {', '.join(METRICS_ON[on])}", "on")
     if "only" in given and on == "service":
         raise RuleSyntaxError("'only' needs 'on': route, version, instance or machine", "only")
+    if "marked" in given and metric != "error-ratio":
+        raise RuleSyntaxError("'marked' applies only to error-ratio", "marked")
     _check_own_metric(given)
     known = (*_OF_CALLS, "refused-ratio", "error-logs", "counter", "histogram")
     if "over_s" in given and metric not in known:

@@ -332,7 +332,9 @@ def _balance(**given: Any) -> model.BalancePolicy:
 
 
 _retry_cause = shaped(
-    "|".join((*_ERRORS, _STATUS)), f"{', '.join(_ERRORS)} or a status such as 503 or 5xx", str.lower
+    "|".join((*_ERRORS, "marked", _STATUS)),
+    f"{', '.join(_ERRORS)}, marked or a status such as 503 or 5xx",
+    str.lower,
 )
 _RETRY: Fields = {
     "on": Field(
@@ -554,6 +556,15 @@ _FAILURE: Fields = {
         Text("Slow call threshold", "慢调用阈值（最大 RT）"),
         Text("Slower calls count as failed.", "更慢的调用算作失败。"),
     ),
+    "marked": Field(
+        "marked",
+        flag,
+        Text("Count marked failures", "计入被标记的失败"),
+        Text(
+            "Such as an exception that a handler has answered with status 200.",
+            "例如被异常处理器以状态码 200 应答的异常。",
+        ),
+    ),
 }
 _OPEN_WHEN: Fields = {
     "ratio": Field(
@@ -652,6 +663,7 @@ _AUTO: Fields = {
         ),
     ),
     "off-after": Field("off_after_s", pause),
+    "marked": Field("marked", flag, Text("Also for marked failures", "被标记的失败也可开启")),
 }
 _SWITCH: Fields = {
     **RULE,

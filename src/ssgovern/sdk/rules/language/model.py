@@ -141,7 +141,7 @@ class RetryPolicy:
     """The conditions for repeating a failed attempt."""
 
     on: tuple[str, ...] = ("connect", "refused", "reset", "timeout", "502", "503")
-    """Any of `connect`, `refused`, `reset`, `timeout`, a status (`503`) or a class (`5xx`)."""
+    """Any of `connect`, `refused`, `reset`, `timeout`, `marked`, and statuses such as `5xx`."""
     attempts: int = 2
     """The maximum number of attempts per call, including the first."""
     budget: float = 0.2
@@ -238,6 +238,8 @@ class FailureTest:
     """Statuses (`503`) and classes (`5xx`)."""
     errors: tuple[str, ...] = ("connect", "timeout", "reset")
     slower_than_s: float | None = None
+    marked: bool | None = None
+    """Whether marked failures count. None ignores them too, but the rule's status then warns."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -289,6 +291,8 @@ class AutoSwitch:
 
     alarm: str
     off_after_s: float = 60.0
+    marked: bool = False
+    """Whether marked failures may turn the switch on."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -318,6 +322,8 @@ class AlarmCondition:
     on: Literal["service", "route", "version", "instance", "machine"] = "service"
     only: Patterns = ()
     """The routes, versions, instances or machines to watch; empty means all."""
+    marked: bool = True
+    """Whether an error ratio includes marked failures."""
     over_s: float = 0.0
     """The window of a metric of calls; 0 means the metric's default."""
     name: str = ""

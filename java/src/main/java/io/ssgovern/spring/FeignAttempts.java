@@ -85,8 +85,11 @@ public final class FeignAttempts implements Capability {
   }
 
   private static long report(Attempts call, Response response) {
-    Collection<String> asked = response.headers().get("retry-after");
-    return call.answered(response.status(), asked == null ? null : String.join(",", asked), true);
+    return call.answered(response.status(), name -> joined(response.headers().get(name)), true);
+  }
+
+  private static String joined(Collection<String> values) {
+    return values == null ? null : String.join(",", values);
   }
 
   /** Leaves to the application's Retryer only what rules do not cover, such as a 401. */

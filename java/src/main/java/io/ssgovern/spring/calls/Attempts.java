@@ -22,6 +22,7 @@ import java.util.Set;
 import java.util.function.BiFunction;
 import java.util.function.LongConsumer;
 import java.util.function.Predicate;
+import java.util.function.UnaryOperator;
 
 /**
  * One HTTP call: its way through the callee's guard, the instances and time-outs of its attempts,
@@ -37,6 +38,9 @@ import java.util.function.Predicate;
 public final class Attempts {
   /** Returned instead of a pause if the call is over. */
   public static final long NO_RETRY = -1;
+
+  /** The header of a response that has failed, whatever its status. */
+  public static final String MARK = "ssg-failed";
 
   /** The longest Retry-After that a call without a time-out waits for. */
   private static final double RETRY_AFTER_S_MAX = 5;
@@ -81,6 +85,7 @@ public final class Attempts {
   private Circuit circuit;
   private long permit;
   private int status;
+  private boolean isMarked;
 
   /** Why the last attempt had no response, or null. */
   private String error;
@@ -254,13 +259,21 @@ public final class Attempts {
     return hasFailed || refusal != null && isFull();
   }
 
-  /** Reports a response. Returns the milliseconds to wait before a retry, or NO_RETRY. */
-  public synchronized long answered(int code, String retryAfter, boolean hasBody) {
+  /**
+   * Reports a response. Returns the milliseconds to wait before a retry, or NO_RETRY.
+   *
+   * @param headers returns the response's header with a name in lower case, or null
+   */
+  public synchronized long answered(int code, UnaryOperator<String> headers, boolean hasBody) {
+    if (sentTo != null) {
+      isMarked = headers.apply(MARK) != null;
+      record.setMarked(isMarked);
+    }
     if (sentTo != null && code < 500 && code != 429) {
       callee.usualS += (runtime.nowS() - attemptS - callee.usualS) / 8;
       upstream.distrust = Math.max(0, upstream.distrust - 1);
     }
-    return onOutcome(code, null, retryAfterS(retryAfter), hasBody);
+    return onOutcome(code, null, retryAfterS(headers.apply("retry-after")), hasBody);
   }
 
   /**
@@ -293,7 +306,7 @@ public final class Attempts {
     if (status == 0 && error == null) {
       guarded.end();
     } else {
-      guarded.end(status, error);
+      guarded.end(status, error, isMarked);
     }
   }
 
@@ -324,6 +337,7 @@ public final class Attempts {
     number++;
     sentTo = instance;
     status = 0;
+    isMarked = false;
     error = null;
     attemptS = nowS;
     timeoutS = Math.min(guarded.deadlineS - nowS, decision.plan.attemptTimeoutS);
@@ -371,7 +385,9 @@ public final class Attempts {
     Rules.Retry policy = decision.plan.retry;
     boolean isNamed =
         kind == null
-            ? policy.on.contains(Integer.toString(code)) || policy.on.contains(code / 100 + "xx")
+            ? policy.on.contains(Integer.toString(code))
+                || policy.on.contains(code / 100 + "xx")
+                || isMarked && policy.on.contains("marked")
             : policy.on.contains(kind);
     hasFailed = kind != null || code >= 500 || isNamed;
     boolean isSafe = isRepeatable || "connect".equals(kind) || "refused".equals(kind) && hasBody;
@@ -397,7 +413,8 @@ public final class Attempts {
     }
     if (permit != Circuit.NO_PERMIT) {
       BreakerRule rule = ejection.rule();
-      circuit.record(permit, rule.isFailure(status, error) || nowS - attemptS > rule.slowS, nowS);
+      boolean isFailure = rule.isFailure(status, error, isMarked);
+      circuit.record(permit, isFailure || nowS - attemptS > rule.slowS, nowS);
     }
   }
 

@@ -50,6 +50,7 @@ public final class GuardedCall {
   private long servicePermit;
   private Circuit ofMethod;
   private long methodPermit;
+  private boolean isMarked;
   private boolean isEnded;
 
   /** {@code route} is the path's template, or empty if the client does not know it. */
@@ -110,7 +111,7 @@ public final class GuardedCall {
   }
 
   /**
-   * Ends a call that has an outcome. Later calls of either {@code end} do nothing.
+   * Ends a call that has an outcome. Later calls of any {@code end} do nothing.
    *
    * @param status as in HTTP; a method that throws has 500
    * @param error connect, timeout or reset if there was no response, and otherwise null
@@ -136,6 +137,12 @@ public final class GuardedCall {
       record.end(0, null, refusal);
       finish(nowS);
     }
+  }
+
+  /** Ends a call whose callee may have marked its response as failed. */
+  synchronized void end(int status, String error, boolean marked) {
+    isMarked = marked;
+    end(status, error);
   }
 
   /** Returns the breaker that may eject the instances of this call. */
@@ -313,7 +320,7 @@ public final class GuardedCall {
     if (!isSlow && "cancelled".equals(error)) {
       circuit.abandon(permit);
     } else {
-      circuit.record(permit, isSlow || rule.isFailure(status, error), nowS);
+      circuit.record(permit, isSlow || rule.isFailure(status, error, isMarked), nowS);
     }
   }
 

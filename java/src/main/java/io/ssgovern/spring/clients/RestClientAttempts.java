@@ -73,8 +73,7 @@ final class RestClientAttempts implements BeanPostProcessor {
             return response;
           },
           response ->
-              call.answered(
-                  STATUS.applyAsInt(response), response.getHeaders().getFirst("Retry-After"), true),
+              call.answered(STATUS.applyAsInt(response), response.getHeaders()::getFirst, true),
           answer -> responseOf(answer, call.refusal().describe(host)));
     }
 

@@ -5,6 +5,7 @@ import io.ssgovern.spring.rules.Answer;
 import java.time.Duration;
 import java.util.Collections;
 import java.util.function.ToIntFunction;
+import java.util.function.UnaryOperator;
 import org.apache.commons.logging.LogFactory;
 import org.reactivestreams.Publisher;
 import org.springframework.beans.factory.config.BeanPostProcessor;
@@ -78,8 +79,8 @@ final class WebClientAttempts implements BeanPostProcessor {
     }
 
     private static long report(Attempts call, BodyCopy copy, ClientResponse response) {
-      String asked = response.headers().asHttpHeaders().getFirst("Retry-After");
-      long pauseMs = call.answered(STATUS.applyAsInt(response), asked, copy.isAvailable());
+      UnaryOperator<String> headers = response.headers().asHttpHeaders()::getFirst;
+      long pauseMs = call.answered(STATUS.applyAsInt(response), headers, copy.isAvailable());
       if (pauseMs != Attempts.NO_RETRY) {
         response
             .releaseBody()

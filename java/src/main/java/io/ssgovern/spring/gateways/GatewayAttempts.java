@@ -158,8 +158,8 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
     if (response.isCommitted()) {
       return Attempts.NO_RETRY;
     }
-    String asked = response.getHeaders().getFirst("Retry-After");
-    return call.answered(STATUS.applyAsInt(response), asked, copy.isAvailable());
+    int status = STATUS.applyAsInt(response);
+    return call.answered(status, response.getHeaders()::getFirst, copy.isAvailable());
   }
 
   private static void discardResponse(ServerWebExchange exchange) {

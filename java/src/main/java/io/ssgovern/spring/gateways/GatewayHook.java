@@ -5,6 +5,7 @@ import io.ssgovern.spring.balancer.Forwarding;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.clients.ReactiveAttempts;
 import io.ssgovern.spring.nodes.Follower;
+import java.util.Collections;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.loadbalancer.Response;
 import org.springframework.cloud.gateway.filter.GatewayFilterChain;
@@ -15,11 +16,15 @@ import org.springframework.core.Ordered;
 import org.springframework.http.HttpHeaders;
 import org.springframework.http.server.reactive.ServerHttpRequest;
 import org.springframework.http.server.reactive.ServerHttpRequestDecorator;
+import org.springframework.http.server.reactive.ServerHttpResponse;
 import org.springframework.web.server.ResponseStatusException;
 import org.springframework.web.server.ServerWebExchange;
 import reactor.core.publisher.Mono;
 
-/** Adds the balancer's headers and time-out to the requests that the reactive gateway forwards. */
+/**
+ * Adds the balancer's headers and time-out to the requests that the reactive gateway forwards, and
+ * removes the mark of a failure from their responses.
+ */
 final class GatewayHook implements GlobalFilter, Ordered {
   private final ForeignBalancers foreign;
 
@@ -32,8 +37,17 @@ final class GatewayHook implements GlobalFilter, Ordered {
     return ReactiveLoadBalancerClientFilter.LOAD_BALANCER_CLIENT_FILTER_ORDER + 1;
   }
 
+  /** HttpHeaders.remove differs between Spring 6 and 7, and a header without values is not sent. */
+  private static void removeMark(HttpHeaders headers) {
+    if (headers.getFirst(Attempts.MARK) != null) {
+      headers.put(Attempts.MARK, Collections.emptyList());
+    }
+  }
+
   @Override
   public Mono<Void> filter(ServerWebExchange exchange, GatewayFilterChain chain) {
+    ServerHttpResponse response = exchange.getResponse();
+    response.beforeCommit(() -> Mono.fromRunnable(() -> removeMark(response.getHeaders())));
     Attempts handshake = exchange.getAttribute(GatewayAttempts.HANDSHAKE);
     if (handshake != null) {
       handshake.end();

@@ -62,12 +62,10 @@ final class MvcGatewayCalls
       call.failed(Failures.kindOf(outcome.getThrowable()), false);
     } else if (outcome.getClientResponse() instanceof ServerResponse) {
       ServerResponse response = (ServerResponse) outcome.getClientResponse();
-      call.answered(
-          response.statusCode().value(), response.headers().getFirst("Retry-After"), false);
+      call.answered(response.statusCode().value(), response.headers()::getFirst, false);
     } else if (outcome.getClientResponse() instanceof ResponseData) {
       ResponseData response = (ResponseData) outcome.getClientResponse();
-      call.answered(
-          response.getHttpStatus().value(), response.getHeaders().getFirst("Retry-After"), false);
+      call.answered(response.getHttpStatus().value(), response.getHeaders()::getFirst, false);
     }
     call.end();
   }

@@ -2,12 +2,15 @@ package io.ssgovern.spring.gateways;
 
 import io.ssgovern.spring.balancer.Endpoint;
 import io.ssgovern.spring.balancer.Forwarding;
+import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.servers.ServerHook;
 import jakarta.servlet.Filter;
 import jakarta.servlet.FilterChain;
 import jakarta.servlet.ServletException;
 import jakarta.servlet.ServletRequest;
 import jakarta.servlet.ServletResponse;
+import jakarta.servlet.http.HttpServletResponse;
+import jakarta.servlet.http.HttpServletResponseWrapper;
 import java.io.IOException;
 import org.springframework.cloud.gateway.server.mvc.filter.HttpHeadersFilter;
 import org.springframework.core.annotation.Order;
@@ -28,7 +31,7 @@ final class MvcGatewayHook implements Filter, HttpHeadersFilter.RequestHttpHeade
     Endpoint.Chosen chosen = new Endpoint.Chosen(request.getRemoteAddr());
     request.setAttribute(Endpoint.Chosen.ATTRIBUTE, chosen);
     try {
-      chain.doFilter(request, response);
+      chain.doFilter(request, new Unmarked((HttpServletResponse) response));
     } finally {
       chosen.end();
     }
@@ -40,5 +43,19 @@ final class MvcGatewayHook implements Filter, HttpHeadersFilter.RequestHttpHeade
     return chosen == null || chosen.endpoint == null
         ? headers
         : Forwarding.headersFor(chosen.endpoint, headers);
+  }
+
+  /** Drops the mark of a failure late, because {@link MvcGatewayCalls} must still see it. */
+  private static final class Unmarked extends HttpServletResponseWrapper {
+    Unmarked(HttpServletResponse response) {
+      super(response);
+    }
+
+    @Override
+    public void addHeader(String name, String value) {
+      if (!Attempts.MARK.equalsIgnoreCase(name)) {
+        super.addHeader(name, value);
+      }
+    }
   }
 }

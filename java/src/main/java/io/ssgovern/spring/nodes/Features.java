@@ -34,7 +34,7 @@ public final class Features {
     obeysAttempts = settings.timeoutsAndRetries();
     Collections.addAll(words, "lane", "switch", "route", "call");
     if (obeysAttempts) {
-      Collections.addAll(words, "timeouts", "retries");
+      Collections.addAll(words, "timeouts", "retries", "marked");
     } else {
       words.add("off:" + Settings.TIMEOUTS_AND_RETRIES);
     }

@@ -22,7 +22,7 @@ final class CallSamples {
         (kind, each) -> {
           boolean isServed = kind.part == Kind.Part.SERVED;
           double rate = each.calls() / periodS;
-          if (kind.statusClass == Kind.REFUSED || kind.statusClass == Kind.SWITCHED) {
+          if (kind.statusClass == Kind.REFUSED || kind.isTurnedAway()) {
             String at = isServed ? "callee" : "caller";
             String callee = isServed ? service : kind.peer;
             samples.add("process.calls.refused", rate, "at", at, "service", callee);

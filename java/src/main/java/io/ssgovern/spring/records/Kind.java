@@ -30,6 +30,12 @@ public final class Kind {
   /** The caller left before the response began. The collector decides whether that is a failure. */
   static final int ABANDONED = 8;
 
+  /** A limit of the caller has refused the call, which says nothing about the callee. */
+  static final int LIMITED = 9;
+
+  /** Added to the class of a response below 500 that its service has marked as failed. */
+  static final int MARKED = 10;
+
   static final int ROUTE_CHARS_MAX = 128;
   private static final int METHOD_CHARS_MAX = 16;
 
@@ -108,20 +114,28 @@ public final class Kind {
     return part == Part.ATTEMPTS && peer.equals(other.peer) && instance.equals(other.instance);
   }
 
+  /**
+   * Whether a rule has answered these calls, which is no error. A limit answers 429. If a switch's
+   * answer were an error, the alarm that has turned it on could never clear.
+   */
+  boolean isTurnedAway() {
+    return statusClass == SWITCHED
+        || statusClass == LIMITED
+        || statusClass == REFUSED && part == Part.SERVED;
+  }
+
   /** Starts a {@code ReportedCalls}. */
   Proto encoded() {
-    // A callee answers its own refusal with 429. A switch's answer is no error, or an alarm that
-    // has turned the switch on could never clear.
-    boolean isTurnedAway = statusClass == SWITCHED || statusClass == REFUSED && part == Part.SERVED;
     return new Proto()
         .flag(2, part == Part.SERVED)
         .text(3, peer)
         .text(4, route)
         .text(5, method)
-        .number(6, isTurnedAway ? 4 : statusClass == REFUSED ? NO_ANSWER : statusClass)
+        .number(6, isTurnedAway() ? 4 : statusClass == REFUSED ? NO_ANSWER : statusClass % MARKED)
         .text(7, lane)
         .text(8, version)
-        .text(11, instance);
+        .text(11, instance)
+        .flag(12, statusClass > MARKED);
   }
 
   static String cut(String text, int charsMax) {

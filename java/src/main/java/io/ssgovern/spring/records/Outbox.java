@@ -48,6 +48,9 @@ public final class Outbox {
   final Backlog lines = new Backlog("logs", 1 << 20);
   final Backlog samples = new Backlog("samples", 512 << 10);
 
+  /** Names the settings by which this process marks failures; empty if it marks none. */
+  public volatile String marking = "";
+
   private final List<Backlog> backlogs = Arrays.asList(sampled, notable, lines, samples);
   private final byte[] reporter = new byte[16];
   private final List<Interval> intervals = new ArrayList<>();
@@ -160,7 +163,7 @@ public final class Outbox {
 
   private Report nextReport() {
     Report report = new Report();
-    report.fields.bytes(1, reporter).number(2, ++sequence);
+    report.fields.bytes(1, reporter).number(2, ++sequence).text(21, marking);
     for (int cells = 0; !intervals.isEmpty() && cells < CELLS_PER_REPORT; ) {
       Interval interval = intervals.remove(0);
       cells += interval.cells;

@@ -25,11 +25,23 @@ abstract class RecordedCall {
   private int status;
   private String error;
   private Refusal refusal;
+  private volatile boolean isMarked;
 
   RecordedCall(Recorder recorder, Trace span) {
     this.recorder = recorder;
     this.span = span;
     startedS = recorder == null ? 0 : recorder.runtime.nowS();
+  }
+
+  /** Notes whether the service has marked the response as failed. */
+  public final void setMarked(boolean marked) {
+    isMarked = marked && recorder != null;
+  }
+
+  /** Returns the class of a status, with the mark. */
+  final int classOf(int code, int otherwise) {
+    int plain = Kind.classOf(code, otherwise);
+    return isMarked && plain >= 1 && plain <= 4 ? plain + Kind.MARKED : plain;
   }
 
   /** Returns true once, and never for a call that is not recorded. */
@@ -48,7 +60,10 @@ abstract class RecordedCall {
     int outcome = kind.statusClass;
     if (span.isChosen) {
       return "sampled";
-    } else if (outcome == Kind.NO_ANSWER || outcome == Kind.ABANDONED || outcome == 5) {
+    } else if (outcome == Kind.NO_ANSWER
+        || outcome == Kind.ABANDONED
+        || outcome == 5
+        || outcome > Kind.MARKED) {
       return "error";
     }
     return recorder.counts.isSlow(kind, durationS) ? "slow" : null;
@@ -71,7 +86,6 @@ abstract class RecordedCall {
     attributes.put("ssg.kept", reason);
     boolean isServed = kind.part == Kind.Part.SERVED;
     int outcome = kind.statusClass;
-    boolean isTurnedAway = outcome == Kind.SWITCHED || outcome == Kind.REFUSED && isServed;
     double agoS = recorder.runtime.nowS() - startedS;
     Proto encoded =
         span.writeParent(span.writeIds(new Proto(), 1), 3)
@@ -79,7 +93,7 @@ abstract class RecordedCall {
             .number(5, isServed ? SERVER : CLIENT)
             .number(6, recorder.wallUs.getAsLong() - Math.round(agoS * 1e6))
             .number(7, Math.round(durationS * 1e6))
-            .flag(8, (outcome == Kind.NO_ANSWER || outcome >= 5) && !isTurnedAway)
+            .flag(8, (outcome == Kind.NO_ANSWER || outcome >= 5) && !kind.isTurnedAway())
             .text(9, kind.peer)
             .text(10, kind.route)
             .text(11, kind.lane)
@@ -88,6 +102,9 @@ abstract class RecordedCall {
   }
 
   private String errorType() {
+    if (error == null && kind.statusClass > Kind.MARKED) {
+      return "marked";
+    }
     return error == null && kind.statusClass == Kind.ABANDONED ? "cancelled" : error;
   }
 }

@@ -92,13 +92,15 @@ public final class SentCall extends RecordedCall {
     return new Kind(part, callee, route, method, outcome, lane, version);
   }
 
-  private static int classOf(int status, String error) {
-    return Kind.classOf(status, error == null ? Kind.ABANDONED : Kind.NO_ANSWER);
+  private int classOf(int status, String error) {
+    return classOf(status, error == null ? Kind.ABANDONED : Kind.NO_ANSWER);
   }
 
   private static int classOf(Refusal refusal) {
     if ("deadline".equals(refusal.kind) || "empty".equals(refusal.kind)) {
       return Kind.NO_ANSWER;
+    } else if ("limit".equals(refusal.kind)) {
+      return Kind.LIMITED;
     }
     return "switch".equals(refusal.kind) ? Kind.SWITCHED : Kind.REFUSED;
   }

@@ -43,7 +43,7 @@ public final class ServedCall extends RecordedCall {
       // Scanners send arbitrary paths.
       named = status == 404 ? Kind.OTHER : Routes.guess(request.path);
     }
-    int outcome = refusal != null ? Kind.REFUSED : Kind.classOf(status, Kind.ABANDONED);
+    int outcome = refusal != null ? Kind.REFUSED : classOf(status, Kind.ABANDONED);
     Kind kind = new Kind(Kind.Part.SERVED, caller, named, request.method, outcome, lane, version);
     String reason = count(kind, status, thrown == null ? null : typeOf(thrown), refusal);
     List<SentCall> related = span.related(reason != null);

@@ -49,6 +49,7 @@ public final class BreakerRule {
 
   private final BitSet statuses = new BitSet();
   private final List<String> errors;
+  private final boolean countsMarked;
 
   /** Reads a breaker from the answer of {@code pollServices}. */
   public BreakerRule(Json rule) {
@@ -61,6 +62,7 @@ public final class BreakerRule {
       statuses.set(first, first + (each.endsWith("xx") ? 100 : 1));
     }
     errors = rule.get("errors").list(Json::text);
+    countsMarked = rule.flag("marked");
     slowS = rule.number("slower_than_s", Double.POSITIVE_INFINITY);
     inRow = rule.number("in_a_row", Double.POSITIVE_INFINITY);
     ratio = rule.number("ratio", Double.POSITIVE_INFINITY);
@@ -76,9 +78,9 @@ public final class BreakerRule {
   }
 
   /** Whether an outcome is a failure. The error is null if there was a response. */
-  public boolean isFailure(int status, String error) {
+  public boolean isFailure(int status, String error, boolean isMarked) {
     return error == null
-        ? statuses.get(status)
+        ? statuses.get(status) || isMarked && countsMarked
         : errors.contains("refused".equals(error) ? "connect" : error);
   }
 

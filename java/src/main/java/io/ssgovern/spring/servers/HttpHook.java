@@ -2,10 +2,13 @@ package io.ssgovern.spring.servers;
 
 import io.ssgovern.spring.CallRefusedException;
 import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
+import io.ssgovern.spring.settings.Libraries;
+import java.util.function.BiConsumer;
 import java.util.regex.Pattern;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.core.env.Environment;
@@ -31,16 +34,21 @@ abstract class HttpHook extends ServerHook {
   private final KnownRoutes known = new KnownRoutes();
   private final String service;
   final RefusalHandlers handlers;
+  private final FailurePolicy failures;
+  private final boolean isGateway = Libraries.isGateway();
 
   HttpHook(
       Follower follower,
       Registrar registrar,
       SsGovernProperties settings,
       Environment environment,
-      RefusalHandlers handlers) {
+      RefusalHandlers handlers,
+      FailurePolicy failures) {
     super(follower, registrar, settings);
     this.handlers = handlers;
     service = follower.caller.name;
+    this.failures = failures;
+    follower.recorder.outbox.marking = failures.digest;
     follower.features.addIfFull("serves-http");
     String base =
         Binder.get(environment)
@@ -68,6 +76,11 @@ abstract class HttpHook extends ServerHook {
     return handlers.exceptionFor(refusal, service);
   }
 
+  /** Lets a request mark its failures. A gateway counts its own, but shows them to no user. */
+  final void markFailures(IncomingRequest incoming, BiConsumer<String, String> setHeader) {
+    incoming.markBy(failures, isGateway ? () -> {} : () -> setHeader.accept(Attempts.MARK, "1"));
+  }
+
   /** Returns the route of a request for which Spring has matched a pattern; otherwise null. */
   static String routeOf(String contextPath, Object pattern) {
     // Static files and many gateways match every path.
@@ -76,7 +89,10 @@ abstract class HttpHook extends ServerHook {
 
   /** Returns the status of a request whose handler has thrown; 0 if its caller has left. */
   static int statusAfter(Throwable thrown, boolean isCommitted, int status) {
-    boolean hasLeft = thrown != null && LEFT.matcher(thrown.toString()).lookingAt();
-    return !hasLeft ? 500 : isCommitted ? status : 0;
+    return !hasLeft(thrown) ? 500 : isCommitted ? status : 0;
+  }
+
+  static boolean hasLeft(Throwable thrown) {
+    return thrown != null && LEFT.matcher(thrown.toString()).lookingAt();
   }
 }

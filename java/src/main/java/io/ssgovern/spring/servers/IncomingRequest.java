@@ -8,6 +8,9 @@ import java.util.function.UnaryOperator;
 
 /** One incoming request, with its lane, its way through the limits, and its record. */
 public final class IncomingRequest {
+  /** The attribute by which a servlet request or an exchange holds it. */
+  static final String ATTRIBUTE = IncomingRequest.class.getName();
+
   public final CallContext context;
 
   /** Null if no limit applies. */
@@ -18,6 +21,8 @@ public final class IncomingRequest {
 
   private final ServedCall record;
   private volatile Throwable thrown;
+  private FailurePolicy policy;
+  private Runnable onMark;
 
   IncomingRequest(CallContext context, GuardedCall guarded, ServedCall record) {
     this.context = context;
@@ -30,12 +35,34 @@ public final class IncomingRequest {
     return guarded == null ? null : guarded.refusal();
   }
 
-  /** Notes what the handler has thrown. Null stands for nothing. */
+  /** Marks the request's failures from now on. {@code setHeader} shows one to the caller. */
+  void markBy(FailurePolicy failures, Runnable setHeader) {
+    policy = failures;
+    onMark = setHeader;
+  }
+
+  /** Notes what the handler has thrown, even if it gets an answer. Null stands for nothing. */
   public void raised(Throwable failure) {
     if (failure != null) {
       thrown = failure;
       record.raised(failure);
+      if (policy != null && policy.isFailure(failure)) {
+        mark();
+      }
     }
+  }
+
+  /** Notes what the handler has returned. */
+  void returned(Object result) {
+    // Exception handlers often give a business exception the same code as a fault.
+    if (thrown == null && policy != null && policy.isFailingResult(result)) {
+      mark();
+    }
+  }
+
+  private void mark() {
+    record.setMarked(true);
+    onMark.run();
   }
 
   /** Frees the request's place in the limits. */

@@ -7,12 +7,15 @@ import io.ssgovern.spring.settings.ConditionalOnFeature;
 import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Libraries;
 import org.springframework.beans.factory.ListableBeanFactory;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.core.env.Environment;
+import org.springframework.web.reactive.HandlerResultHandler;
+import org.springframework.web.servlet.HandlerExceptionResolver;
 
 /** Adds the hooks of the web server that the application has. */
 @Configuration(proxyBeanMethods = false)
@@ -27,6 +30,44 @@ public class ServerConfiguration {
     }
   }
 
+  @Bean
+  @ConditionalOnWebApplication
+  FailurePolicy ssGovernFailurePolicy(Environment environment) {
+    return new FailurePolicy(environment);
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
+  @ConditionalOnClass(name = "org.springframework.web.servlet.DispatcherServlet")
+  @ConditionalOnFeature(Feature.MARKED_FAILURES)
+  static class MvcFailures {
+    @Bean
+    MvcOutcomes ssGovernMvcOutcomes(FailurePolicy failures) {
+      return new MvcOutcomes(failures);
+    }
+
+    @Bean
+    HandlerExceptionResolver ssGovernExceptionObserver() {
+      return MvcOutcomes.resolver();
+    }
+  }
+
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.REACTIVE)
+  @ConditionalOnFeature(Feature.MARKED_FAILURES)
+  static class WebFluxFailures {
+    @Bean
+    WebFluxOutcomes ssGovernWebFluxOutcomes(
+        FailurePolicy failures, ObjectProvider<HandlerResultHandler> all) {
+      return new WebFluxOutcomes(failures, all);
+    }
+
+    @Bean
+    static WebFluxOutcomes.Advising ssGovernExceptionHandlerAdvising() {
+      return new WebFluxOutcomes.Advising();
+    }
+  }
+
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
   @ConditionalOnClass(name = Libraries.SPRING_6)
@@ -37,8 +78,9 @@ public class ServerConfiguration {
         Registrar registrar,
         SsGovernProperties settings,
         Environment environment,
-        RefusalHandlers handlers) {
-      return new ServletHook(follower, registrar, settings, environment, handlers);
+        RefusalHandlers handlers,
+        FailurePolicy failures) {
+      return new ServletHook(follower, registrar, settings, environment, handlers, failures);
     }
 
     @Bean
@@ -58,8 +100,9 @@ public class ServerConfiguration {
         Registrar registrar,
         SsGovernProperties settings,
         Environment environment,
-        RefusalHandlers handlers) {
-      return new JavaxServletHook(follower, registrar, settings, environment, handlers);
+        RefusalHandlers handlers,
+        FailurePolicy failures) {
+      return new JavaxServletHook(follower, registrar, settings, environment, handlers, failures);
     }
 
     @Bean
@@ -78,8 +121,9 @@ public class ServerConfiguration {
         Registrar registrar,
         SsGovernProperties settings,
         Environment environment,
-        RefusalHandlers handlers) {
-      return new WebFluxHook(follower, registrar, settings, environment, handlers);
+        RefusalHandlers handlers,
+        FailurePolicy failures) {
+      return new WebFluxHook(follower, registrar, settings, environment, handlers, failures);
     }
 
     @Bean

@@ -32,8 +32,9 @@ final class ServletHook extends HttpHook implements Filter {
       Registrar registrar,
       SsGovernProperties settings,
       Environment environment,
-      RefusalHandlers handlers) {
-    super(follower, registrar, settings, environment, handlers);
+      RefusalHandlers handlers,
+      FailurePolicy failures) {
+    super(follower, registrar, settings, environment, handlers, failures);
   }
 
   @Override
@@ -53,6 +54,8 @@ final class ServletHook extends HttpHook implements Filter {
     HttpServletResponse response = (HttpServletResponse) plainResponse;
     IncomingRequest incoming =
         arrive(message, request.getContextPath(), ServletPreflight.isFree(request));
+    request.setAttribute(IncomingRequest.ATTRIBUTE, incoming);
+    markFailures(incoming, response::setHeader);
     Ending ending = new Ending(incoming, request, response);
     CallContext before = CallContextHolder.swap(CallableLanes.follow(request, incoming.context));
     try {

@@ -39,8 +39,9 @@ final class WebFluxHook extends HttpHook implements WebFilter {
       Registrar registrar,
       SsGovernProperties settings,
       Environment environment,
-      RefusalHandlers handlers) {
-    super(follower, registrar, settings, environment, handlers);
+      RefusalHandlers handlers,
+      FailurePolicy failures) {
+    super(follower, registrar, settings, environment, handlers, failures);
   }
 
   @Override
@@ -56,6 +57,8 @@ final class WebFluxHook extends HttpHook implements WebFilter {
             name -> Balancer.valuesOf(request.getHeaders(), name));
     boolean isFree = Preflights.isPreflight(message.method, request.getHeaders()::getFirst);
     IncomingRequest incoming = arrive(message, request.getPath().contextPath().value(), isFree);
+    exchange.getAttributes().put(IncomingRequest.ATTRIBUTE, incoming);
+    markFailures(incoming, (name, value) -> setHeader(exchange.getResponse(), name, value));
     GuardedCall call = incoming.guarded;
     if ("websocket".equalsIgnoreCase(request.getHeaders().getUpgrade())) {
       // A WebSocket's session is no latency, so only its handshake counts.
@@ -73,6 +76,12 @@ final class WebFluxHook extends HttpHook implements WebFilter {
         .doOnError(thrown -> onError(incoming, exchange, thrown))
         .doFinally(signal -> incoming.release())
         .contextWrite(each -> each.put(CallContext.class, incoming.context));
+  }
+
+  private static void setHeader(ServerHttpResponse response, String name, String value) {
+    if (!response.isCommitted()) {
+      response.getHeaders().set(name, value);
+    }
   }
 
   private static void onError(

@@ -19,6 +19,7 @@ public @interface ConditionalOnFeature {
   /** An optional part, with the settings that turn it on. */
   enum Feature {
     FULL_MODE("ssgovern.mode=full"),
+    MARKED_FAILURES("ssgovern.mode=full without ssgovern.failures.enabled=false"),
     TIMEOUTS_AND_RETRIES("ssgovern.mode=full or ssgovern.timeouts-and-retries=true"),
     UNTRUSTED_LANES("ssgovern.trust-lane=false");
 

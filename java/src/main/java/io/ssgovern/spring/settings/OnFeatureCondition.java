@@ -23,6 +23,8 @@ final class OnFeatureCondition extends SpringBootCondition {
   private static boolean isOn(Feature feature, Environment environment) {
     if (feature == Feature.UNTRUSTED_LANES) {
       return !Binder.get(environment).bind(Settings.TRUST_LANE, Boolean.class).orElse(true);
+    } else if (feature == Feature.MARKED_FAILURES) {
+      return isOn(Feature.FULL_MODE, environment) && Settings.marksFailures(environment);
     }
     return feature == Feature.FULL_MODE
         ? Settings.isFull(environment) && Settings.isOn(environment, "ssgovern.enabled")

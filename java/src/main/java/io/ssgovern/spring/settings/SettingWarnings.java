@@ -40,6 +40,7 @@ public final class SettingWarnings {
             .collect(Collectors.toSet());
     if (Settings.isFull(environment)) {
       Settings.OF_REPORTS.forEach(each -> known.add(plain("ssgovern.report." + each)));
+      Settings.OF_FAILURES.forEach(each -> known.add(plain("ssgovern.failures." + each)));
     }
     Settings.namesUnder(environment, "ssgovern").stream()
         .distinct()
@@ -50,7 +51,8 @@ public final class SettingWarnings {
   }
 
   private static String hintFor(String name, Environment environment) {
-    boolean needsMode = name.startsWith("ssgovern.report.") && !Settings.isFull(environment);
+    boolean needsMode =
+        name.matches("ssgovern[.](report|failures)[.].*") && !Settings.isFull(environment);
     return needsMode ? " without ssgovern.mode=full" : "";
   }
 

@@ -25,7 +25,17 @@ public final class Settings {
       Collections.unmodifiableList(
           Arrays.asList("enabled", "interval", "trace-share", "log-level", "log-share", "samples"));
 
+  /** The settings under {@code ssgovern.failures}. */
+  public static final List<String> OF_FAILURES =
+      Collections.unmodifiableList(Arrays.asList("enabled", "record", "ignore", "results"));
+
   private Settings() {}
+
+  /** Whether a request can fail whatever status it gets. */
+  public static boolean marksFailures(Environment environment) {
+    return isFull(environment)
+        && Binder.get(environment).bind("ssgovern.failures.enabled", Boolean.class).orElse(true);
+  }
 
   /** Whether the starter is enabled, and one of its optional parts is on, as all are in full. */
   public static boolean isOn(Environment environment, String part) {

@@ -71,6 +71,7 @@ class ActuatorTest extends Fixture {
     }
     Set<String> expected = new TreeSet<>();
     Settings.OF_REPORTS.forEach(each -> expected.add("ssgovern.report." + each));
+    Settings.OF_FAILURES.forEach(each -> expected.add("ssgovern.failures." + each));
     for (Field each : SsGovernProperties.class.getDeclaredFields()) {
       expected.add(
           "ssgovern." + each.getName().replaceAll("[A-Z]", "-$0").toLowerCase(Locale.ROOT));

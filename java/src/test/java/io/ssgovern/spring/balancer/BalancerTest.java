@@ -208,7 +208,8 @@ class BalancerTest extends Fixture {
     start("ssgovern.timeouts-and-retries", "true");
     waitUntil(() -> !node.features().isEmpty());
     assertEquals(
-        Arrays.asList("call", "lane", "retries", "route", "switch", "timeouts"), node.features());
+        Arrays.asList("call", "lane", "marked", "retries", "route", "switch", "timeouts"),
+        node.features());
     choose();
     waitUntil(() -> node.features().contains("no-retries:LoadBalancerClient"));
     assertTrue(node.features().contains("no-timeouts:LoadBalancerClient"));

@@ -104,10 +104,12 @@ class GuardVectorsTest {
     }
 
     private static String report(Attempts call, Json step) {
+      Map<String, String> headers =
+          Collections.singletonMap(Attempts.MARK, step.flag("is_marked") ? "1" : null);
       long pauseMs =
           step.get("outcome").value instanceof String
               ? call.failed(step.text("outcome"), true)
-              : call.answered((int) step.number("outcome"), null, true);
+              : call.answered((int) step.number("outcome"), headers::get, true);
       String last = call.refusal() == null ? "over" : stateOf(call.refusal());
       return pauseMs == Attempts.NO_RETRY ? last : "pauses " + pauseMs;
     }

@@ -72,11 +72,12 @@ class VectorsTest {
         runtime.nowS += attempt.number("took_s");
         Object outcome = attempt.get("outcome").value;
         boolean hasBody = each.flag("has_body");
+        Map<String, String> headers =
+            Collections.singletonMap("retry-after", attempt.text("retry_after"));
         long pauseMs =
             outcome instanceof String
                 ? call.failed((String) outcome, hasBody)
-                : call.answered(
-                    (int) attempt.number("outcome"), attempt.text("retry_after"), hasBody);
+                : call.answered((int) attempt.number("outcome"), headers::get, hasBody);
         boolean isLast = attempt.get("pause_ms").isNull();
         assertEquals(isLast ? Attempts.NO_RETRY : (long) attempt.number("pause_ms"), pauseMs, name);
         runtime.nowS += Math.max(0, pauseMs) / 1000.0;

@@ -67,7 +67,7 @@ class AttemptsTest {
     if (hangs && "a".equals(chosen)) {
       call.failed("timeout", true);
     } else {
-      call.answered(200, null, true);
+      call.answered(200, name -> null, true);
     }
     return chosen;
   }

@@ -184,6 +184,7 @@ class RecordsTest {
     "0,,,8",
     "0,,breaker,0",
     "0,,empty,0",
+    "0,,limit,4",
     "0,,switch,4"
   })
   void sentCallsHaveTheSdksClasses(int status, String error, String refusal, int expected) {

@@ -1,0 +1,158 @@
+package io.ssgovern.spring.servers;
+
+import static org.assertj.core.api.Assertions.assertThat;
+import static org.assertj.core.api.Assertions.assertThatThrownBy;
+
+import feign.FeignException;
+import feign.Request;
+import feign.Response;
+import io.ssgovern.spring.CallRefusedException;
+import io.ssgovern.spring.settings.StartupException;
+import jakarta.servlet.ServletException;
+import java.io.IOException;
+import java.net.ConnectException;
+import java.sql.SQLException;
+import java.util.Collections;
+import java.util.HashMap;
+import java.util.concurrent.CompletionException;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.beans.TypeMismatchException;
+import org.springframework.dao.DataAccessResourceFailureException;
+import org.springframework.dao.DuplicateKeyException;
+import org.springframework.http.HttpStatus;
+import org.springframework.http.ResponseEntity;
+import org.springframework.http.converter.HttpMessageNotReadableException;
+import org.springframework.mock.env.MockEnvironment;
+import org.springframework.mock.http.MockHttpInputMessage;
+import org.springframework.web.client.HttpClientErrorException;
+import org.springframework.web.client.HttpServerErrorException;
+import org.springframework.web.server.ResponseStatusException;
+import org.springframework.web.server.ServerWebInputException;
+
+/** Which exceptions and results are marked as failures. */
+class FailurePolicyTest {
+  private static final String OWN = FailurePolicyTest.class.getName();
+
+  /** A business exception. */
+  public static class Rejected extends RuntimeException {
+    private static final long serialVersionUID = 1;
+
+    Rejected(Throwable cause) {
+      super("500 is the code of every rejection", cause);
+    }
+  }
+
+  /** A result that is a map, as in RuoYi. */
+  public static class Ajax extends HashMap<String, Object> {
+    private static final long serialVersionUID = 1;
+
+    Ajax(Object code) {
+      put("code", code);
+    }
+  }
+
+  /** A result with the accessor of a record. */
+  public static class Outcome {
+    public boolean success() {
+      return false;
+    }
+  }
+
+  private static FailurePolicy policy(String... settings) {
+    MockEnvironment environment = new MockEnvironment().withProperty("ssgovern.mode", "full");
+    for (String each : settings) {
+      String[] parts = each.split("=", 2);
+      environment.setProperty("ssgovern.failures." + parts[0], parts[1]);
+    }
+    return new FailurePolicy(environment);
+  }
+
+  private static FeignException feign(int status) {
+    Request request =
+        Request.create(Request.HttpMethod.GET, "/", Collections.emptyMap(), null, null, null);
+    return FeignException.errorStatus(
+        "Stock#get()", Response.builder().status(status).request(request).build());
+  }
+
+  @Test
+  void faultsAreFailuresAlsoAsCauses() {
+    assertThat(
+            Stream.of(
+                new DataAccessResourceFailureException("gone"),
+                new NullPointerException(),
+                new ServletException(new StackOverflowError()),
+                new Rejected(new SQLException()),
+                new CompletionException(new ConnectException()),
+                feign(503),
+                new HttpServerErrorException(HttpStatus.BAD_GATEWAY),
+                new ResponseStatusException(HttpStatus.SERVICE_UNAVAILABLE)))
+        .allMatch(policy()::isFailure)
+        .noneMatch(policy("enabled=false")::isFailure);
+  }
+
+  @Test
+  void rejectionsAreNoFailuresWhateverTheirCause() {
+    IOException cause = new IOException();
+    assertThat(
+            Stream.of(
+                new Rejected(null),
+                new RuntimeException("wrong password"),
+                new NumberFormatException(),
+                new DuplicateKeyException("taken", new SQLException()),
+                new TypeMismatchException("x", int.class, new IllegalStateException()),
+                new HttpMessageNotReadableException(
+                    "", cause, new MockHttpInputMessage(new byte[0])),
+                new ServerWebInputException("bad", null, cause),
+                new HttpClientErrorException(HttpStatus.NOT_FOUND),
+                feign(429),
+                new CallRefusedException("refused", "limit", "rule"),
+                new IOException("Broken pipe")))
+        .noneMatch(policy()::isFailure);
+  }
+
+  @Test
+  void theNearestOwnClassWinsOverTheDefaults() {
+    FailurePolicy policy =
+        policy(
+            "record=java.lang.RuntimeException", "ignore=java.io.IOException," + OWN + ".Rejected");
+    assertThat(policy.isFailure(new DuplicateKeyException("taken"))).isTrue();
+    assertThat(policy.isFailure(new ConnectException())).isFalse();
+    assertThat(policy.isFailure(new Rejected(new SQLException()))).isFalse();
+  }
+
+  @Test
+  void resultsAreComparedByClassAndProperty() {
+    FailurePolicy policy =
+        policy("results=" + OWN + ".Ajax.code != 0 | 200," + OWN + ".Outcome.success==false");
+    assertThat(Stream.of(new Ajax(500), ResponseEntity.ok(new Ajax("B1")), new Outcome()))
+        .allMatch(policy::isFailingResult);
+    assertThat(Stream.of(new Ajax(200), new Ajax(null), Collections.singletonMap("code", 1), null))
+        .noneMatch(policy::isFailingResult);
+  }
+
+  @Test
+  void theDigestDiffersOnlyIfTheSettingsDo() {
+    assertThat(policy("record=java.lang.Error,java.io.IOException").digest)
+        .isEqualTo(policy("record=java.io.IOException, java.lang.Error").digest)
+        .isNotEqualTo(policy("ignore=java.lang.Error,java.io.IOException").digest)
+        .isNotEqualTo(policy().digest);
+    assertThat(policy("enabled=false").digest).isEmpty();
+  }
+
+  @ParameterizedTest
+  @CsvSource({
+    "record=com.example.Missing, lacks",
+    "ignore=java.lang.String, no exception",
+    "results=code == 500, no comparison",
+    "results=R.code == 500, lacks",
+    "results=java.lang.String.code == 500, public getter"
+  })
+  void mistakesStopTheStart(String setting, String problem) {
+    assertThatThrownBy(() -> policy(setting))
+        .isInstanceOf(StartupException.class)
+        .hasMessageContaining(problem);
+  }
+}
