@@ -162,3 +162,15 @@ def test_a_short_timeout_under_xds_is_partly_enforced(site: Site) -> None:
         said = site.apply("{kind: route, service: stock, rules: [{to: {version: v2}}]}")
         assert "warning: stock.breaker#1: partly enforced" in said
         assert "failing instance of version=v2" in str(status_of(site, "stock", "breaker"))
+
+
+def test_apply_names_the_rules_that_it_removes(site: Site) -> None:
+    """Regression: a second import replaced a breaker, and the command printed only `published`."""
+    document = "{kind: limit, service: tax, rules: [%s]}"
+    kept = "{match: {path: /kept}, rate: 1/s}"
+    site.apply(document % f"{{name: old, match: {{path: /a}}, rate: 1/s}}, {kept}")
+    changed = document % kept.replace("1/s", "2/s")
+    planned = site.apply(changed, options="--dry-run --json")
+    assert json.loads(planned)["changes"][0]["removed"] == ["tax.limit#old"]
+    assert "would remove tax.limit#old" in site.apply(changed, options="--dry-run")
+    assert "version 2\n  removed tax.limit#old\n" in site.apply(changed)

@@ -251,7 +251,7 @@ def test_resources_that_a_program_may_lack_are_named() -> None:
 def test_a_name_in_the_code_becomes_a_guarded_block() -> None:
     """A dot does not make it an RPC interface."""
     found = from_sentinel("resource: order.create, count: 5")
-    assert [each.title for each in documents(found)] == ["order.create.limit"]
+    assert [each.title for each in documents(found)] == ["order.create.limit.shop"]
     assert says(found, 'ssgovern.guard("order.create")')
 
 
@@ -324,3 +324,50 @@ def test_a_polaris_route_by_address_is_left_out() -> None:
     source = "{arguments: [{type: CALLER_IP, value: {value: 10.0.0.1}}]}"
     found = from_polaris(f"routing_config: {{sources: [{source}], destinations: [{{service: a}}]}}")
     assert (found.rules, says(found, "own address")) == (0, True)
+
+
+def _with_routes(*listed: str) -> Converted:
+    routes = """spring.cloud.gateway.routes:
+- {id: shop-route, uri: 'lb://shop'}
+- {id: a, uri: 'grayLb://pay'}
+- {id: b, uri: 'lb:ws://pay'}
+- {id: fixed, uri: 'http://10.0.0.1'}
+"""
+    flow = json.dumps([yaml.safe_load(f"{{{each}}}") for each in listed])
+    return convert(sentinel.carry_over, {"flow": flow, "routes": routes}, "edge")
+
+
+@pytest.mark.parametrize("rule", ["resourceMode: 0, count: 3", "timeWindow: 5, grade: 2, count: 3"])
+@pytest.mark.parametrize(
+    ("route", "service", "note"),
+    [
+        ("shop-route", "shop", "calls of shop"),
+        ("ReactiveCompositeDiscoveryClient_mall-ums", "mall-ums", "calls of mall-ums"),
+        ("a", "pay", "also counts the routes b"),
+        ("fixed", None, "left out: its route names no service"),
+        ("unlisted", "unlisted", "starter"),
+    ],
+)
+def test_a_rule_on_a_route_goes_to_its_service(
+    rule: str, route: str, service: str | None, note: str
+) -> None:
+    """Regression: the route's id became the service, so the starter applied nothing."""
+    found = _with_routes(f"resource: {route}, {rule}")
+    assert ([e.service for e in documents(found)] if found.rules else [None]) == [service]
+    assert says(found, note)
+
+
+def test_each_application_has_its_own_documents_for_a_callee() -> None:
+    """Regression: a caller's import replaced the callee's breaker, or another caller's."""
+    breaker = "timeWindow: 5, grade: 1, count: 0.5"
+    callers = "auth", "Auth", "订单", "a" * 40, "a" * 41
+    called = f"resource: 'GET:http://shop/users', {breaker}"
+    imported = [from_sentinel(called, service=each) for each in callers]
+    own = from_sentinel(f"resource: /users, {breaker}")
+    found = [each for one in (own, *imported) for each in documents(one)]
+    assert [each.title for each in found[:2]] == ["shop.breaker", "shop.breaker.auth"]
+    assert len({each.title for each in found}) == 6
+    breakers = RuleSet.of(found, 0).breakers
+    assert [bool(each.match.caller) for each in breakers] == [True] * 5 + [False]
+    assert all(each.failure.marked for each in breakers)
+    assert says(own, "a 4xx or a business exception does not count")

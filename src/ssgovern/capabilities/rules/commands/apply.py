@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Mapping, Sequence
 
 import click
@@ -40,6 +41,7 @@ from ssgovern.cli.services.groups import print_group_advice
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.model import Rule
 
 paths_argument = click.argument(
     "paths",
@@ -74,7 +76,23 @@ async def _plan(
     gone = [name for name in gone if name.kind != "consumer"]
     kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
     check_together(local.values(), list(filter(None, kept)))
-    return [*changes, *(RuleChange(name, "delete") for name in gone)], stored
+    changes += (RuleChange(name, "delete") for name in gone)
+    for change in changes:
+        if before := change.name in stored and stored[change.name].document:
+            after = local[change.name].checked.document.rules if change.name in local else ()
+            change.removed = _removed(before.rules, after)
+    return changes, stored
+
+
+def _removed(before: Sequence[Rule], after: Sequence[Rule]) -> list[str]:
+    """Return the ids of the rules that are gone. A rule without a name is known by its match."""
+    kept = Counter(each.name or each.match for each in after)
+    gone = []
+    for each in before:
+        kept[each.name or each.match] -= 1
+        if kept[each.name or each.match] < 0:
+            gone.append(each.id)
+    return gone
 
 
 def _differs(stored: StoredDocument, checked: CheckedDocument) -> bool:

@@ -73,11 +73,14 @@ class RuleChange:
     version: ConfigVersion | None = None
     unable: Sequence[OutdatedClient] = field(default_factory=list)
     """Only for the JSON."""
+    removed: Sequence[str] = ()
+    """The ids of the stored rules that the change removes."""
 
     @property
     def is_routine(self) -> bool:
-        """Whether it was published, rather than deleted, proposed or only planned."""
-        return bool(self.version and self.version.version and not self.version.deleted)
+        """Whether it was published, rather than deleted, proposed or planned, and lost no rule."""
+        is_published = self.version and self.version.version and not self.version.deleted
+        return bool(is_published and not self.removed)
 
 
 def print_change(target: Target, store: RuleStore, change: RuleChange) -> None:
@@ -96,6 +99,9 @@ def print_change(target: Target, store: RuleStore, change: RuleChange) -> None:
     else:
         to = "" if version.audience is None else f" to {audience_text(version.audience)}"
         click.echo(f"published {title} version {version.version}{to}")
+    verb = "removed" if version and version.version else "would remove"
+    for rule in change.removed:
+        click.echo(f"  {verb} {visible(rule)}")
 
 
 async def unapproved(
@@ -194,6 +200,7 @@ def _change_json(change: RuleChange) -> dict[str, object]:
         "action": change.action,
         "version": (version and version.version) or None,
         "proposal": (version and version.proposal) or None,
+        "removed": [*change.removed],
         "unable": [
             {"client_name": client.client_name, "address": client.address, "reason": reason}
             for client, reason in change.unable

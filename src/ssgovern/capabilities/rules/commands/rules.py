@@ -470,6 +470,7 @@ def _left(ids: Sequence[str] | None, most: int = 3) -> str:
     epilog="""\b
 Examples:
   ss-govern rules import --from sentinel orders-flow-rules.json --service orders > orders.yaml
+  ss-govern rules import --from sentinel gw-flow.json application.yml --service gateway
   ss-govern rules import --from polaris routings.json ratelimits.json > rules.yaml
   kubectl get vs,dr,se -n prod -o yaml | ss-govern rules import --from istio -
   ss-govern rules import --from spring-cloud-gateway application.yml > entries.yaml

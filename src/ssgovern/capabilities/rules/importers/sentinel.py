@@ -8,6 +8,7 @@ several such lists.
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from ssgovern.capabilities.rules.importers import sentinel_gateway
@@ -32,8 +33,14 @@ _JAVA_TYPE = re.compile(r"(?:[a-z]\w*\.){2,}[A-Z][\w$]*")
 _SPRING_WILDCARD = re.compile(r"(\{(?:[^{}]|\{[^{}]*\})*\}|\*\*|\*|\?)")
 _CLOSED = {"concurrency": 0}
 _ORIGIN = "limitApp became 'caller', which only governed callers send, in the header ssg-caller"
+_EXCEPTIONS = (
+    "a breaker on exceptions now counts 5xx, lost calls, and the failures that a service marks,"
+    " such as an exception that its handler answers with 200. Unlike in Sentinel, a 4xx or a"
+    " business exception does not count, unless failure.status or ssgovern.failures.record lists it"
+)
 _IN_JAVA = (
-    "a Java application obeys these rules once its Sentinel data sources read the group"
+    "the starter obeys these rules with ssgovern.mode=full. An application that keeps Sentinel"
+    " instead obeys them once its data sources read the group"
     " SENTINEL_GROUP: APPLICATION-flow-rules and the like, or in a Spring Cloud Gateway"
     " APPLICATION-gw-flow and APPLICATION-gw-api-group; see rules check --java"
 )
@@ -47,11 +54,20 @@ class _Resource(NamedTuple):
     match: Plain
     at: str = ""
     """Where its rules apply: `caller` for an outgoing call or a block of code, otherwise empty."""
+    app: str = ""
+    """The application that makes the outgoing call."""
+
+    @property
+    def part(self) -> Plain:
+        return sentinel_gateway.part_for(self.app or self.service, self.service)
 
 
 def carry_over(values: list[Any], conversion: Conversion) -> None:
     """Convert the rules of all files."""
-    entries = [entry for value in values for entry in _entries_in(value) if isinstance(entry, dict)]
+    found = [(value, dict(sentinel_gateway.routes_in(value))) for value in values]
+    routes = {name: uri for _, some in found for name, uri in some.items()}
+    listed = (entry for value, some in found if not some for entry in _entries_in(value))
+    entries = [each for each in listed if isinstance(each, dict)]
     # The dashboard nests parameter and authority rules in a field named `rule`.
     rules = [
         each | each["rule"] if isinstance(each.get("rule"), dict) else each for each in entries
@@ -69,7 +85,7 @@ def carry_over(values: list[Any], conversion: Conversion) -> None:
         fields = ForeignFields(rule)
         name = rule.get("resource") or ("system" if fields.has(*_SYSTEM) else "no resource")
         with conversion.converting(f"rule {number} ({name})", fields):
-            _convert(fields, rules, conversion)
+            _convert(fields, rules, routes, conversion)
 
 
 def _entries_in(value: object) -> list[Any]:
@@ -81,7 +97,9 @@ def _entries_in(value: object) -> list[Any]:
     return [{"app": value.get("appName"), **each} for each in listed if isinstance(each, dict)]
 
 
-def _convert(fields: ForeignFields, rules: list[Plain], conversion: Conversion) -> None:
+def _convert(
+    fields: ForeignFields, rules: list[Plain], routes: Mapping[str, str], conversion: Conversion
+) -> None:
     fields.ignore("id ip port gmtCreate gmtModified rule")
     if not (app := fields.text("app")):
         raise NotCarriedError("it names no app: pass --service")
@@ -90,19 +108,21 @@ def _convert(fields: ForeignFields, rules: list[Plain], conversion: Conversion) 
     elif not fields.text("resource").strip() or fields.number("count") < 0:
         raise NotCarriedError("Sentinel ignores a rule without a resource or with a negative count")
     elif fields.has("resourceMode", "intervalSec", "paramItem", "burst", "maxQueueingTimeoutMs"):
-        sentinel_gateway.convert_flow(fields, app, rules, conversion)
+        sentinel_gateway.convert_flow(fields, app, rules, routes, conversion)
     elif fields.has("timeWindow"):
-        _degrade(fields, _resource(fields, app, conversion), conversion)
+        _degrade(fields, _resource(fields, app, routes, conversion), conversion)
     elif fields.has("count"):
-        _flow(fields, _resource(fields, app, conversion), rules, conversion)
+        _flow(fields, _resource(fields, app, routes, conversion), rules, conversion)
     else:
-        _authority(fields, _resource(fields, app, conversion), conversion)
+        _authority(fields, _resource(fields, app, routes, conversion), conversion)
 
 
 # --- resources -----------------------------------------------------------------------------
 
 
-def _resource(fields: ForeignFields, app: str, conversion: Conversion) -> _Resource:
+def _resource(
+    fields: ForeignFields, app: str, routes: Mapping[str, str], conversion: Conversion
+) -> _Resource:
     name = fields.text("resource")
     if fields.flag("regex"):
         if not name.removeprefix("^").startswith("/"):
@@ -120,11 +140,13 @@ def _resource(fields: ForeignFields, app: str, conversion: Conversion) -> _Resou
         return _Resource(name, app, {"rpc": f"{dubbo[1]}/{dubbo[2] or '*'}" if dubbo else name})
     if re.search(r"[\s*?:/()]", name):
         raise NotCarriedError("its resource is no path, RPC method or plain name: write it by hand")
-    conversion.note(
-        f'it applies to the resource "{name}" of {app}: a route id or @SentinelResource in Java,'
-        f' ssgovern.guard("{name}") in Python'
-    )
-    return _Resource(name, name, {"caller": exactly(app)}, "caller")
+    if not (service := sentinel_gateway.service_of(name, routes, conversion)):
+        conversion.note(
+            f'it applies to the resource "{name}" of {app}: @Guarded or @SentinelResource in Java,'
+            f' ssgovern.guard("{name}") in Python. If it is a route\'s id, the starter does not'
+            " know it: pass the file with the gateway's routes too"
+        )
+    return _Resource(name, service or name, {"caller": exactly(app)}, "caller", app)
 
 
 def _http_resource(http: re.Match[str], app: str, conversion: Conversion) -> _Resource:
@@ -139,7 +161,7 @@ def _http_resource(http: re.Match[str], app: str, conversion: Conversion) -> _Re
         raise NotCarriedError(f"{host} is an address and not a name, so no rule governs it")
     if port:
         conversion.note(f"it now applies to every port of {host}")
-    return _Resource(http[0], host.lower(), {"caller": exactly(app), **match}, "caller")
+    return _Resource(http[0], host.lower(), {"caller": exactly(app), **match}, "caller", app)
 
 
 def _paths(route: str, conversion: Conversion) -> str | list[str]:
@@ -207,9 +229,8 @@ def _flow(
         rule |= {"match": _from(resource, ["*", *others], conversion), "by": ["caller"]}
     elif origin != "default":
         rule["match"] = _from(resource, exactly(origin), conversion)
-    conversion.add(
-        resource.service, "limit", rule | {"at": resource.at} | _amount(fields, conversion)
-    )
+    rule |= {"at": resource.at} | _amount(fields, conversion)
+    conversion.add(resource.service, "limit", rule, resource.part)
 
 
 def _amount(fields: ForeignFields, conversion: Conversion) -> Plain:
@@ -265,13 +286,22 @@ def _degrade(fields: ForeignFields, resource: _Resource, conversion: Conversion)
             "errors": ["timeout"],
             "slower-than": seconds(count / 1000),
         }
-    elif grade == 2:
+    else:
+        rule["failure"] = {"marked": True}
+        conversion.remark(_EXCEPTIONS)
+    if grade == 2:
         when = {"in-a-row": int(count) + 1}
         conversion.note("its count of errors in a period became errors in a row")
     if not resource.at:
-        conversion.note("the breaker is now in each governed caller, and stops no other caller")
+        conversion.note(
+            "the breaker is now in each governed caller that has none of its own for these calls,"
+            " and stops no other caller"
+        )
+    elif resource.part:
+        # Only the first matching breaker applies, and the callee may have one for all callers.
+        rule["order"] = -1
     times = {"open-when": when, "open-for": seconds(pause), "longest": seconds(pause)}
-    conversion.add(resource.service, "breaker", rule | times)
+    conversion.add(resource.service, "breaker", rule | times, resource.part)
 
 
 def _authority(fields: ForeignFields, resource: _Resource, conversion: Conversion) -> None:

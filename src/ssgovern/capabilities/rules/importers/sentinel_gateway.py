@@ -1,8 +1,12 @@
-"""Converts the flow rules and API groups of Sentinel's adapter for Spring Cloud Gateway."""
+"""Converts the flow rules and API groups of Sentinel's adapter for Spring Cloud Gateway.
+
+Its rules name a route's id, while ours name the service that the route forwards to.
+"""
 
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator, Mapping
 
 from ssgovern.capabilities.rules.importers.conversion import (
     Conversion,
@@ -15,6 +19,7 @@ from ssgovern.capabilities.rules.importers.conversion import (
     seconds,
 )
 from ssgovern.capabilities.rules.java.gateway import PARSE_STRATEGIES
+from ssgovern.sdk.rules.language.roles import checksum
 
 _SOURCES = {number: source for source, number in PARSE_STRATEGIES.items()}
 _FIELDS = {"header": "headers", "query": "query", "cookie": "cookies"}
@@ -22,10 +27,45 @@ _HOST, _ANT, _REGEX, _CONTAINS = 1, 1, 2, 3
 _UNITS_S = {0: 1, 1: 60, 2: 3600, 3: 86400}
 _ANT_WILDCARD = re.compile(r"(/\*\*|\*|\?|\{\w+\})")
 _ANT_EXPRESSIONS = {"/**": "(?:/.*)?", "*": "[^/]*", "?": "[^/]"}
+_OF_LOCATOR = re.compile(r"(?:Reactive)?CompositeDiscoveryClient_(.+)")
+_BALANCED = re.compile(r"(?:lb|\w+Lb):(?:\w+:)?//([^/:${}]+)(?::\d+)?/?")
+
+
+def routes_in(value: object) -> Iterator[tuple[str, str]]:
+    """Yield the id and the URI of each route in a gateway's settings, or in a list of routes."""
+    if isinstance(value, dict) and "uri" in value and {"id", "route_id"} & value.keys():
+        yield str(value.get("id", value.get("route_id"))), str(value["uri"])
+    elif isinstance(value, dict | list):
+        for each in value.values() if isinstance(value, dict) else value:
+            yield from routes_in(each)
+
+
+def service_of(route: str, routes: Mapping[str, str], conversion: Conversion) -> str | None:
+    """Return the service behind a route; None if no route is known to have that id."""
+    services = {k: found[1] for k, uri in routes.items() if (found := _BALANCED.fullmatch(uri))}
+    if located := _OF_LOCATOR.fullmatch(route):
+        services.setdefault(route, located[1])
+    if route not in services:
+        if route in routes:
+            raise NotCarriedError("its route names no service: limit the gateway's own paths")
+        return None
+    service = services[route]
+    if service != route:
+        conversion.note(
+            f"it now applies to the gateway's calls of {service}. While the gateway keeps Sentinel"
+            f" and lacks ssgovern.mode=full, write {route} as its service instead"
+        )
+    if others := [each for each in services if services[each] == service and each != route]:
+        conversion.note(f"it also counts the routes {', '.join(others)}: add a match on the path")
+    return service
 
 
 def convert_flow(
-    fields: ForeignFields, app: str, rules: list[Plain], conversion: Conversion
+    fields: ForeignFields,
+    app: str,
+    rules: list[Plain],
+    routes: Mapping[str, str],
+    conversion: Conversion,
 ) -> None:
     """Convert one flow rule of the gateway `app`. `rules` includes its API groups."""
     # Gateway rules have no such fields, though files often do.
@@ -38,12 +78,23 @@ def convert_flow(
     rule: Plain = {"name": name, "match": match, "at": at, **_amount(fields)}
     if item := fields.child("paramItem"):
         rule["by"] = [_parameter(item, match)]
-    if at:
+    if at and (known := service_of(name, routes, conversion)):
+        service = known
+    elif at:
         conversion.note(
-            f"it applies to the route {name}, and to the service of that name if ss-govern's own"
-            " gateway takes over"
+            f"only Sentinel knows a route by its id. With the starter or ss-govern's own gateway,"
+            f" this limits nothing unless the route forwards to a service called {name}: pass the"
+            " file with the gateway's routes too"
         )
-    conversion.add(service, "limit", rule)
+    conversion.add(service, "limit", rule, part_for(app, service))
+
+
+def part_for(app: str, service: str) -> Plain:
+    """Keep an application's rules for another service apart, so that no import replaces them."""
+    if app == service:
+        return {}
+    words = "-".join(re.findall("[a-z0-9]+", app.lower()))
+    return {"part": app if app == words[:32] else f"{words[:23]}-{checksum(app)}".lstrip("-")}
 
 
 def _amount(fields: ForeignFields) -> Plain:

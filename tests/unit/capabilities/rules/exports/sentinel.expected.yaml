@@ -1,12 +1,13 @@
-# a Java application obeys these rules once its Sentinel data sources read the group SENTINEL_GROUP: APPLICATION-flow-rules and the like, or in a Spring Cloud Gateway APPLICATION-gw-flow and APPLICATION-gw-api-group; see rules check --java
+# the starter obeys these rules with ssgovern.mode=full. An application that keeps Sentinel instead obeys them once its data sources read the group SENTINEL_GROUP: APPLICATION-flow-rules and the like, or in a Spring Cloud Gateway APPLICATION-gw-flow and APPLICATION-gw-api-group; see rules check --java
 # a resource with {name} or * now covers every path that fits; in Spring it covers only the route of that name, and no path that a more specific route serves
 # limitApp became 'caller', which only governed callers send, in the header ssg-caller
 # rule 4 (GET:http://stock/items/**): the limit has no warm-up: see balance.warmup in a call rule
 # rule 5 (/search): left out: it depends on another resource (strategy relate or chain)
-# rule 6 (getTemplate): it applies to the resource "getTemplate" of orders: a route id or @SentinelResource in Java, ssgovern.guard("getTemplate") in Python
+# rule 6 (getTemplate): it applies to the resource "getTemplate" of orders: @Guarded or @SentinelResource in Java, ssgovern.guard("getTemplate") in Python. If it is a route's id, the starter does not know it: pass the file with the gateway's routes too
 # rule 7 (com.shop.Orders:place(java.lang.String)): taken for an RPC that orders serves: correct it if orders makes the call
-# rule 7 (com.shop.Orders:place(java.lang.String)): the breaker is now in each governed caller, and stops no other caller
-# rule 8 (/orders): the breaker is now in each governed caller, and stops no other caller
+# rule 7 (com.shop.Orders:place(java.lang.String)): the breaker is now in each governed caller that has none of its own for these calls, and stops no other caller
+# a breaker on exceptions now counts 5xx, lost calls, and the failures that a service marks, such as an exception that its handler answers with 200. Unlike in Sentinel, a 4xx or a business exception does not count, unless failure.status or ssgovern.failures.record lists it
+# rule 8 (/orders): the breaker is now in each governed caller that has none of its own for these calls, and stops no other caller
 # rule 9 (/items): turned off: in 'by', name the header or query parameter of its argument
 # rule 9 (/items): not carried over: paramFlowItemList
 # rule 10 (system): not carried over: highestCpuUsage; an adaptive limit protects a process
@@ -45,6 +46,7 @@ rules:
 ---
 kind: limit
 service: stock
+part: orders
 rules:
 - name: GET:http://stock/items/**
   match:
@@ -56,6 +58,7 @@ rules:
 ---
 kind: limit
 service: getTemplate
+part: orders
 rules:
 - name: getTemplate
   match: {caller: orders}
@@ -78,6 +81,7 @@ rules:
 - name: /orders
   match: {path: /orders}
   level: method
+  failure: {marked: true}
   open-when: {ratio: 50.01%, of-at-least: 5, within: 1s}
   open-for: 5s
   longest: 5s

@@ -1,0 +1,178 @@
+"""A failure counts as one, whatever status the application's exception handler gives it."""
+
+from __future__ import annotations
+
+import itertools
+import json
+import re
+import threading
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import httpx
+import pytest
+from install_spring import RELEASES
+from pages import ROOT
+from scripted_service import ScriptedService
+from spring_programs import START_S, Program, needs_spring, route_to_stock, spring_site
+from support.proxies import get
+from support.telemetry import CollectorProcess
+from support.waiting import wait_until
+from test_spring_reporting import Watched, becomes
+
+pytestmark = [needs_spring, pytest.mark.timeout(1800)]
+
+_FULL = "ssgovern.mode=full", "ssgovern.report.interval=1s"
+_BY_CODE = "ssgovern.failures.results=probe.Members.R.code == 500"
+_FAULTS = "database", "code", "cast", "stock"
+_NO_FAULTS = "login", "password", "input"
+_QUICKLY = "--steps", "25%", "--step-time", "20s", "--calls", "50", "--watch", "20s"
+
+
+@pytest.fixture(scope="module")
+def running() -> Iterator[Watched]:
+    with spring_site() as spring:
+        site = spring.site
+        collector = CollectorProcess(site.path / "t", site.node.address, log=site.path / "t.log")
+        collector.start()
+        try:
+            with (found := Watched(spring, ScriptedService(spring), collector)).http:
+                yield found
+        finally:
+            collector.kill()
+
+
+@pytest.fixture
+def watched(running: Watched) -> Iterator[Watched]:
+    with running.spring.programs_of_a_test():
+        yield running
+
+
+def members(watched: Watched, name: str, *settings: str, on: str = "boot3 Members") -> Program:
+    release, main = on.split()
+    return watched.spring.probe(release, main, *_FULL, f"spring.application.name={name}", *settings)
+
+
+def answer(watched: Watched, program: Program, path: str) -> tuple[int, str, bool]:
+    response = watched.http.get(f"http://127.0.0.1:{program.port}{path}")
+    return response.status_code, response.text, "ssg-failed" in response.headers
+
+
+@pytest.mark.parametrize("main", ["Members", "FluxMembers"])
+@pytest.mark.parametrize("release", RELEASES)
+def test_only_faults_are_marked_and_counted(watched: Watched, release: str, main: str) -> None:
+    """Every answer stays as the application wrote it, apart from the header."""
+    name, own = f"{main}-{release}".lower(), "ssgovern.failures.record=probe.Members.OutOfStock"
+    app = members(watched, name, _BY_CODE, own, on=f"{release} {main}").registered()
+    for prefix, action in itertools.product(("", "/later"), (*_FAULTS, *_NO_FAULTS)):
+        body = '{"code":0}' if action == "login" else '{"code":500}'
+        assert answer(watched, app, f"{prefix}/{action}") == (200, body, action in _FAULTS), action
+    assert answer(watched, app, "/number/x") == (200, '{"code":500}', False)
+    becomes(lambda: watched.counts("status", service=name), {"marked": (8, 8), "2xx": (7, 0)})
+    assert watched.counts("instance", service=name) == {f"127.0.0.1:{app.port}": (15, 8)}
+
+    def errors() -> set[str]:
+        found = watched.ask("traces", service=name, failed="true")["traces"]
+        spans = (e for each in found for e in watched.ask(f"traces/{each['trace_id']}")["spans"])
+        return {each["attributes"]["error.type"] for each in spans}
+
+    thrown = {"java.sql.SQLException", "java.lang.ClassCastException", "probe.Members$OutOfStock"}
+    becomes(errors, {"marked", *thrown})
+
+
+def test_the_way_back_marks_nothing(watched: Watched) -> None:
+    """With `failures.enabled=false`, a call counts by its status, as it did in 0.8.0."""
+    app = members(watched, "unmarked", _BY_CODE, "ssgovern.failures.enabled=false").registered()
+    assert [answer(watched, app, f"/{each}")[2] for each in _FAULTS] == [False] * 4
+    becomes(lambda: watched.counts("status", service="unmarked"), {"2xx": (4, 0)})
+
+
+@pytest.mark.parametrize(
+    ("release", "main"), [*((e, "Edge") for e in RELEASES), ("boot3", "MvcEdge")]
+)
+def test_a_gateway_obeys_the_mark_and_removes_it(watched: Watched, release: str, main: str) -> None:
+    """Its breaker counts marked failures only if the rule says so, and its status tells."""
+    spring, name = watched.spring, f"behind-{main}-{release}".lower()
+    app = members(watched, name)
+    edge = spring.probe(release, main, *_FULL, *route_to_stock(release, main, name))
+    app.registered()
+    wait_until(lambda: get(edge.port, "/login")[0] == 200, edge.said, START_S)
+    rule = "{name: b, level: service, open-when: {in-a-row: 3}, open-for: 1m%s}"
+    document = f"{{kind: breaker, service: {name}, rules: [{rule}]}}"
+    spring.site.apply(document % "")
+    assert {answer(watched, edge, "/database") for _ in range(9)} == {(200, '{"code":500}', False)}
+    becomes(lambda: "this breaker ignores them" in spring.site.run(f"rules followers {name}"), True)
+    assert "#b: enforced" in spring.site.apply(document % ", failure: {marked: true}")
+    assert {get(edge.port, "/password")[0] for _ in range(9)} == {200}
+    assert [get(edge.port, "/database")[0] for _ in range(4)] == [200, 200, 200, 503]
+
+
+@contextmanager
+def users(caller: Program) -> Iterator[set[int]]:
+    """Log in through the caller. A fifth of the calls have a wrong password or invalid input."""
+    statuses, done = set[int](), threading.Event()
+
+    def send() -> None:
+        actions = itertools.cycle(["password", *["login"] * 4, "input", *["login"] * 4])
+        with httpx.Client(trust_env=False, timeout=60) as client:
+            while not done.wait(0.02):
+                url = f"http://127.0.0.1:{caller.port}/flaky/feign/{next(actions)}"
+                statuses.add(client.get(url).status_code)
+
+    (thread := threading.Thread(target=send)).start()
+    try:
+        yield statuses
+    finally:
+        done.set()
+        thread.join()
+
+
+def test_breakers_alarms_and_rollouts_see_faults_and_only_faults(watched: Watched) -> None:
+    """The handler logs nothing, so the marks alone decide."""
+    spring, site = watched.spring, watched.spring.site
+    page = (ROOT / "docs/en/guides/monitoring/alarms.md").read_text()
+    alarms = next(e for e in re.findall(r"```yaml\n(.*?)```", page, re.DOTALL) if '"*"' in e)
+    degrade = {"resource": "GET:http://flaky/{script}", "grade": 1, "count": 0.6, "timeWindow": 5}
+    degrade |= {"minRequestAmount": 30, "statIntervalMs": 5000}
+    (file := site.path / "degrade.json").write_text(json.dumps([degrade]))
+    imported = site.run(f"rules import --from sentinel --service clients {file} --json")
+    site.apply(json.loads(imported)["yaml"], re.sub(r", tell: \[ops\]", "", alarms))
+
+    def start(version: str, fault: str = "none") -> Program:
+        given = f"spring.application.version={version}", f"members.fault={fault}"
+        return members(watched, "flaky", _BY_CODE, *given)
+
+    def roll_out(version: str, fault: str = "none") -> tuple[str, Program]:
+        words = "rollout", "start", "flaky", "--to", version, *_QUICKLY, "--grace", "1s", "--wait"
+        command = site.start(*words, "--ignore", "slow").says(version)
+        program = start(version, fault)
+        wait_until(lambda: command.process.poll() is not None, command.said, 2 * START_S)
+        print(command.said())
+        return command.said(), program
+
+    def alarms_of_flaky(kind: str) -> str:
+        return "\n".join(e for e in site.run(f"alarms {kind}").splitlines() if "flaky" in e)
+
+    first, caller = start("v1"), spring.probe("boot3", "Clients", *_FULL)
+    first.registered()
+    with users(caller.registered()) as statuses:
+        said, second = roll_out("v2")
+        assert "promoted" in said
+        first.stop()
+        assert "firing" not in alarms_of_flaky("history")
+        assert watched.counts("service", service="flaky")["flaky"][1] == 0
+        for version, fault in (("v3", "database"), ("v4", "code")):
+            said, broken = roll_out(version, fault)
+            assert "rolled back" in said
+            assert f"{version} fails more calls than v2" in said
+            broken.stop()
+        assert statuses == {200}
+        assert "is open" not in caller.said()
+    get(second.port, "/break/database")
+    assert {get(second.port, "/login") for _ in range(20)} == {(200, '{"code":500}')}
+    becomes(lambda: watched.counts("version", service="flaky", side="callee")["v2"][1], 20)
+    with users(caller) as statuses:
+        wait_until(lambda: 500 in statuses, caller.said, START_S)
+        assert "is open" in caller.said()
+        wait_until(lambda: re.search("firing.*errors", alarms_of_flaky("list")), seconds=START_S)
+    assert "firing" in alarms_of_flaky("history")
