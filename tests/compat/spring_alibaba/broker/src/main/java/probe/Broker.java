@@ -53,6 +53,10 @@ public class Broker {
     broker.initialize();
     broker.getTopicConfigManager().updateTopicConfig(new TopicConfig("lanes", 1, 1));
     broker.start();
+    while (names.getRouteInfoManager().pickupTopicRouteData("lanes") == null) {
+      broker.registerBrokerAll(true, false, true);
+      Thread.sleep(100);
+    }
     System.out.println("the broker runs");
   }
 }
