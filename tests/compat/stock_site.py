@@ -134,11 +134,13 @@ class StockSite:
         self.processes: dict[str, Process] = {}
         self.watches = {"dns": Watch(), "gateway": Watch()}
         self._changes = 0
-        self._balanced: set[int] = set()
+        self._balanced: dict[int, Path] = {}
+        """The log of each machine's balancer."""
         self.switches_s: list[float] = []
         """When a balancer has closed its connections to a node."""
         self.repaired_s: list[float] = []
         """When the present fault or stop has ended, once it has."""
+        repeat(stack, self._note_switches, 0.2)
         rotate_logs(LOGS, root.name)
         admin = new_token(secrets.token_bytes)
         self.secrets = {"admin": admin.text, "cluster": secrets.token_hex(16)}
@@ -303,16 +305,12 @@ class StockSite:
         for number, host in enumerate(self._nodes, 1):
             settings = settings.replace(f"10.0.0.{number}", host)
         (home / "haproxy.cfg").write_text(settings)
-        log = self._start("haproxy -db -n 500 -f haproxy.cfg", machine, home, {}).log
-        self._balanced.add(machine)
-        switches = 0
+        program = self._start("haproxy -db -n 500 -f haproxy.cfg", machine, home, {})
+        self._balanced[machine] = program.log
 
-        def note_switches() -> None:
-            nonlocal switches
-            before, switches = switches, log.read_text().count(" is DOWN")
-            self.switches_s += [time.monotonic()] * (switches - before)
-
-        repeat(self._stack, note_switches, 0.2)
+    def _note_switches(self) -> None:
+        count = sum(each.read_text().count(" is DOWN") for each in [*self._balanced.values()])
+        self.switches_s += [time.monotonic()] * (count - len(self.switches_s))
 
     def start(self, application: Application) -> Process:
         """Start an instance on the application's free machine, and wait until it serves."""

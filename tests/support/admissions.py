@@ -85,8 +85,8 @@ ADMISSIONS = (
     ),
     Admission(
         "consul", "all_restart restore", "unlisted",
-        "An instance is not passing until its first check after the restart.",
-        most=60, seconds=60, of="repair", manual=_WEAK_POINTS,
+        "Its own health check asks a node. If that fails once, it is out until the next check.",
+        most=90, seconds=60, of="repair", manual=_WEAK_POINTS,
     ),
     Admission(
         "zookeeper", "lost_majority", "lookups calls down",
