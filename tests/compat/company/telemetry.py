@@ -59,7 +59,9 @@ class Telemetry(Part):
     prepare = change = check_in_fault = _fail_all
 
     def _counted(self, service: str) -> int:
-        groups = self.site.query("telemetry/breakdown", service=service, since="2h")["groups"]
+        # By default, the gateway's failed calls during the start could outnumber these.
+        own = {"service": service, "side": "callee"}
+        groups = self.site.query("telemetry/breakdown", since="2h", **own)["groups"]
         return sum(each["errors"] for each in groups if "/fail/" in each["name"])
 
     def _lacks(self, service: str, mark: str) -> str:
