@@ -48,7 +48,8 @@ def active_profiles(requested: Sequence[str], general: Files) -> list[str]:
     waiting = list(requested)
     groups: dict[str, list[str]] = {}
     for name, documents in general.items():
-        for document in (each for each in reversed(documents) if not each.condition):
+        # Only the client knows its cloud platform.
+        for document in (each for each in reversed(documents) if not each.scope):
             waiting += _resolved(name, document.included, general)
             for key, members in document.settings.items():
                 if key.startswith("spring.profiles.group."):

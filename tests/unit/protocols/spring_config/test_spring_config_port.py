@@ -13,7 +13,9 @@ from support.foreign import GUARDED, Served, with_protocols
 
 from ssgovern import Audience
 from ssgovern.capabilities.configuration.commands.waiting import wait_for_programs
+from ssgovern.capabilities.configuration.content.spring_files import spring_documents
 from ssgovern.errors import NotFoundError, UnavailableError
+from ssgovern.protocols.spring_config.precedence import active_profiles
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.foreign.topic_cache import CachedTopic
 from ssgovern.server.node.config.load import load_config
@@ -83,6 +85,17 @@ def test_items_are_chosen_by_name_profile_label_and_namespace(tmp_path: Path) ->
             await asyncio.sleep(0.01)
 
     with_protocols(tmp_path, PORT, body)
+
+
+def test_a_document_for_a_cloud_platform_activates_no_profile() -> None:
+    """Regression: applications on every platform got the items of the profiles that it includes."""
+    content = (
+        b"spring.profiles.include: everywhere\n---\n"
+        b"spring.config.activate.on-cloud-platform: kubernetes\n"
+        b"spring.profiles: {include: pods, group.prod: mesh}\n"
+    )
+    general = {"orders.yml": spring_documents("orders.yml", content)}
+    assert active_profiles(["prod"], general) == ["prod", "everywhere"]
 
 
 def test_an_environment_is_complete_or_refused(
