@@ -13,8 +13,11 @@ import pytest
 from ssgovern.capabilities.telemetry.changes.bodies import ChangeScope
 from ssgovern.capabilities.telemetry.changes.instances import from_calls
 from ssgovern.capabilities.telemetry.changes.listing import behind_failures
+from ssgovern.capabilities.telemetry.changes.lives import InstanceLives
 from ssgovern.capabilities.telemetry.changes.ranking import graph_query
 from ssgovern.collector.store.levels import plan_of
+from ssgovern.model import LogPosition
+from ssgovern.sdk.client.operating.observed import Event, EventKind, FieldChange
 
 NOW_S, HOUR_S = 1_800_000_000, 3_600
 Run = tuple[str, int, int]
@@ -119,3 +122,17 @@ def test_failing_calls_are_followed_to_their_end() -> None:
 
     callees = asyncio.run(behind_failures(ask, graph_query({}, "gateway")))
     assert callees == ["web", "orders", "stock"]
+
+
+def test_a_reload_of_workers_is_a_start_only_with_a_new_version() -> None:
+    """Regression: each reload of gunicorn was a deployment, and so a suspect of alarms."""
+
+    def event(time_ms: int, *changes: FieldChange) -> Event:
+        kind = EventKind.REPLACED if changes else EventKind.REGISTERED
+        return Event(kind, time_ms, LogPosition(1, time_ms), instance_id="a", changes=changes)
+
+    left, taken = FieldChange("lease_ms", "0", "30000"), FieldChange("lease_ms", "30000", "0")
+    reloads = [event(2, left), event(3, taken), event(4, left)]
+    lives = InstanceLives([event(1), *reloads, event(5, taken, FieldChange("version", "1", "2"))])
+    assert [each.time_ms for each in lives.starts] == [1, 5]
+    assert lives.turns == []

@@ -19,8 +19,12 @@ KINDS = (
 )
 AWAY_MS_MAX = 3_600_000
 """After a longer absence, a registration is a start."""
-_STATE_FIELDS = frozenset({"foreign", "healthy", "status", "weight"})
-"""A running program changes these by registering again. `foreign` names its connection."""
+_STATE_FIELDS = frozenset({"foreign", "healthy", "lease_ms", "status", "weight"})
+"""A running program changes these by registering again.
+
+`foreign` names its connection. `lease_ms` changes when a server's worker hands the instance to the
+next one, as in a reload of gunicorn.
+"""
 
 Turn = Literal["stop", "crash", "return", "out", "in"]
 """With `out` and `in`, a program has changed its own status."""
