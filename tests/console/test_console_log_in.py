@@ -364,7 +364,7 @@ def test_errors_are_in_the_language_of_the_console(guarded: Guarded, page: Page)
     row_of(page, "users", "rita").get_by_role("button", name="删除").click()
     guarded.administer("users", "remove", "rita")
     page.locator("#ask").get_by_role("button", name="删除").click()
-    expect(page.locator("#toasts .bad")).to_have_text("没有用户 rita")
+    expect(page.locator("#toasts .bad")).to_have_text("用户 rita 不存在")
 
 
 def test_the_admin_cannot_lock_itself_out(guarded: Guarded, page: Page) -> None:

@@ -385,7 +385,7 @@ def test_a_service_has_its_own_bounds(page: Page, observed: Observed) -> None:
     expect(page.locator(".tm-edge.slow, .tm-edge.failing, .tm-bad:not(span)")).to_have_count(0)
     expect(page.locator("#tm-notice")).to_contain_text("'web.slow'")
     page.goto("/telemetry?range=15m")
-    page.get_by_role("link", name="Set for a service").click()
+    page.get_by_role("link", name="Change the thresholds").click()
     expect(page.get_by_placeholder("reports.slow = 30s")).to_be_visible()
 
 

@@ -13,4 +13,6 @@ class GeneratedComment(Catalog):
     IMPORTED = Text("imported in the console", "在控制台导入")
     REPLACED = Text("text replaced in the console", "在控制台替换文本")
     PROMOTED = Text("promoted version {n}", "全量发布版本 {n}")
+    SWITCHED_ON = Text("switch {name} on", "开启开关 {name}")
+    SWITCHED_OFF = Text("switch {name} off", "关闭开关 {name}")
     ABANDONED = Text("abandoned version {n}", "放弃版本 {n}")

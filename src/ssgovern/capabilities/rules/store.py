@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVarTuple
 
+from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.rules.checking.documents import FORMAT, CheckedDocument, check_text
 from ssgovern.capabilities.rules.checking.switching import with_switch
 from ssgovern.capabilities.rules.explaining import Explanation, explain
@@ -374,6 +375,7 @@ class RuleStore:
 
         `switch` is its name, or `DOCUMENT#NAME`. This ends any trial of that document.
         """
+        switched = GeneratedComment.SWITCHED_ON if on else GeneratedComment.SWITCHED_OFF
         for tries_left in reversed(range(_SWITCH_TRIES)):
             stored, before = await self._find_switch(service, switch)
             after = await self._compute(with_switch, stored.text, before.position, on)
@@ -383,7 +385,7 @@ class RuleStore:
             try:
                 version = await self.publish(
                     after,
-                    comment=comment or f"switch {rule.name} {'on' if on else 'off'}",
+                    comment=comment or switched(name=rule.name),
                     if_version=stored.newest,
                     force=True,
                     is_edit=True,

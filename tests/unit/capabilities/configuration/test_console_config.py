@@ -78,7 +78,7 @@ def test_a_missing_item_has_a_page(site: Guarded) -> None:
         "/config/prod/default/other", headers={"accept": "text/html", **bearer("admin")}
     )
     assert page.status_code == 200
-    assert "there is no other" in page.text
+    assert "This item does not exist" in page.text
     assert 'id="config-trial"' in page.text
 
 

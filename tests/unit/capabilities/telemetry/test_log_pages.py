@@ -52,7 +52,7 @@ def test_an_exception_leads_to_its_line_and_the_lines_around(stores: Stores) -> 
     page = finished(visitor, link(page, '<a class="mono" title="[^"]*" '))
     assert numbers(page) == [60]
     assert '<dd class="whole mono">a\n  ^^^</dd>' in page
-    page = visitor.page(link(page, "", ">Lines around"))
+    page = visitor.page(link(page, "", ">Show context"))
     assert numbers(page) == list(range(40, 81))
     assert numbers(visitor.page(link(page, "", ">Later lines"))) == list(range(60, 101))
 

@@ -43,9 +43,9 @@ STATE = AccessState(
         (SetUser("bob", create=True), "bob 已存在"),
         (SetUser("no such name!", create=True), "只能使用字母、数字和 - _ . @"),
         (SetUser("名" * 50, create=True), "超过上限 64"),
-        (SetUser("eve"), "没有用户 eve"),
-        (SetUser("bob", roles=("none",)), "没有角色 none"),
-        (RevokeToken("abc"), "没有令牌 abc"),
+        (SetUser("eve"), "用户 eve 不存在"),
+        (SetUser("bob", roles=("none",)), "角色 none 不存在"),
+        (RevokeToken("abc"), "令牌 abc 不存在"),
         (RemoveRole("shop"), "该角色仍属于 bob"),
         (SetRole(Role("reader", ())), "角色 reader 是内置的"),
         (RemoveUser("ann"), "拥有角色 admin 的用户"),
@@ -65,7 +65,7 @@ def test_other_common_errors_are_translated() -> None:
         check_password("short")
     assert fault("zh", refused.value) == "密码至少 10 个字符，最多 256 字节"
     assert "7 秒" in fault("zh", TooManyAttemptsError("wait", retry_after_s=7))
-    assert "暂时无法应答" in fault("zh", UnavailableError("connection to 10.0.0.1:7420 lost"))
+    assert "暂时无法响应" in fault("zh", UnavailableError("connection to 10.0.0.1:7420 lost"))
 
 
 def test_an_unknown_error_stays_untranslated() -> None:

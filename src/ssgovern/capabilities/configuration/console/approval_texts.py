@@ -15,7 +15,14 @@ TEXTS = {
         " second person approves it.",
         "在开启了审批的命名空间中，配置和规则的更改先成为变更申请，经他人批准后才会发布。",
     ),
-    "approvals_switch": Text("Turn approval on or off for a namespace", "为命名空间开启或关闭审批"),
+    "approvals_where": Text(
+        "Changes need approval in: {names}", "以下命名空间的更改须经审批：{names}"
+    ),
+    "approvals_nowhere": Text(
+        "Approval is off in all namespaces that you can see, so changes are published at once.",
+        "你能看到的命名空间都未开启审批，更改会直接发布。",
+    ),
+    "approvals_switch": Text("Turn approval on or off", "开启或关闭审批"),
     "approvals_upgrading": Text(
         "This page works once all nodes are upgraded. Until then, the page Configuration lists"
         " the pending proposals.",

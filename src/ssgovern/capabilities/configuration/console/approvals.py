@@ -7,6 +7,7 @@ from functools import partial
 from starlette.responses import JSONResponse, Response
 
 from ssgovern import limits
+from ssgovern.capabilities.configuration.console.namespace_pages import approvals_in
 from ssgovern.capabilities.configuration.console.proposals import is_own
 from ssgovern.capabilities.configuration.console.searches import survey_of
 from ssgovern.capabilities.configuration.inbox import Inbox, inbox_of
@@ -57,11 +58,18 @@ async def _inbox(site: Site, call: ConsoleCall) -> Inbox | SsGovernError:
 async def _view(site: Site, call: ConsoleCall) -> View:
     found = await _inbox(site, call)
     fault = call.renderer.fault(found) if isinstance(found, SsGovernError) else ""
-    may = is_granted(call, APPROVE), is_granted(call, "admin")
-    piece = call.renderer.piece(
-        "config_inbox", found, await _others(site, call), fault, *may, limits.CONSOLE_ROWS_MAX
+    others, is_reviewer = await _others(site, call), is_granted(call, APPROVE)
+    switches = approvals_in(site, await site.namespaces.listed(call))
+    guarded = [name for name, each in switches.items() if each.is_on or each.other_roles]
+    piece = call.renderer.piece
+    return View(
+        {
+            "approval-scope": piece("config_approval_scope", guarded, is_granted(call, "admin")),
+            "inbox": piece(
+                "config_inbox", found, others, fault, is_reviewer, limits.CONSOLE_ROWS_MAX
+            ),
+        }
     )
-    return View({"inbox": piece})
 
 
 async def _count(site: Site, call: ConsoleCall) -> Response:

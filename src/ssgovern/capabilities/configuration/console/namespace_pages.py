@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from functools import partial
 
 from starlette.responses import Response
@@ -58,10 +59,15 @@ async def _listing(site: Site, call: ConsoleCall) -> View:
         summary = site.summary.within(reach)
         services = {each: len(summary.of_namespace(each)) for each in items}
     is_admin = site.access is None or site.access.is_admin(call.who)
-    roles = _access_of(site, with_users=False)
-    approvals = {each: approval_of(roles, each) for each in items}
+    approvals = approvals_in(site, items)
     piece = call.renderer.piece("config_namespaces", items, services, approvals, is_admin)
     return View({"namespaces": piece})
+
+
+def approvals_in(site: Site, namespaces: Iterable[str]) -> dict[str, Approval]:
+    """Return the switch of each namespace, without its reviewers."""
+    roles = _access_of(site, with_users=False)
+    return {each: approval_of(roles, each) for each in namespaces}
 
 
 def _access_of(site: Site, *, with_users: bool) -> access_pb2.AccessChanged:

@@ -159,11 +159,12 @@ class ConfigPages:
         )
         view.pieces["config-warnings"] = renderer.piece("config_warnings", warnings)
         if isinstance(found, SsGovernError):
-            is_new = bool(waiting or closed) and isinstance(found, NotFoundError)
+            is_absent = isinstance(found, NotFoundError)
+            why = renderer.say("config_absent") if is_absent else renderer.fault(found)
             view.pieces["config-facts"] = (
                 renderer.piece("config_unpublished")
-                if is_new
-                else renderer.piece("config_fault", renderer.fault(found))
+                if is_absent and (waiting or closed)
+                else renderer.piece("config_fault", why)
             )
             view.pieces["config-trial"] = renderer.piece("config_no_trial")
             view.pieces["config-content"] = renderer.piece("config_nothing")
@@ -246,6 +247,7 @@ class ConfigPages:
         present = await self._present(call, key)
         proposal = 0 if present.secret else await self._editable_proposal(call, key)
         continued = _number(call.query.get("proposal", ""))
+        proposed = None
         if call.query.get("from") == "proposal" and (continued := continued or proposal):
             proposed = await self._stored(call).proposal(key, continued, closed=True)
             if not is_editable(proposed):
@@ -264,6 +266,7 @@ class ConfigPages:
             "v": present,
             "proposal": proposal,
             "continued": continued,
+            "proposed": proposed,
             "text": text,
             "is_crlf": 2 * text.count("\r\n") > text.count("\n"),
             "hint": call.query.get("hint", "")[:200],

@@ -32,6 +32,10 @@ TEXTS = {
     "config_matches_elsewhere": Text(
         "Found in other namespaces or groups: {n}", "在其他命名空间或分组中找到 {n} 个"
     ),
+    "config_absent": Text(
+        "This item does not exist. Check its name, namespace and group.",
+        "此配置项不存在。请检查名称、命名空间和分组。",
+    ),
     "config_none_here": Text("No items here", "此处没有配置项"),
     "config_elsewhere": Text("There are items in:", "配置项位于："),
     "config_upgrading": Text(
@@ -100,8 +104,8 @@ TEXTS = {
         "它们是两个不同的键。",
     ),
     "compare_more": Text(
-        "{n} more are not shown. `ss-govern config compare` lists all.",
-        "另有 {n} 个未显示。`ss-govern config compare` 会列出全部。",
+        "{n} more are not shown. ss-govern config compare lists all.",
+        "另有 {n} 个未显示。ss-govern config compare 会列出全部。",
     ),
     "compare_key": Text("Key", "键"),
     "compare_absent": Text("missing", "缺少"),

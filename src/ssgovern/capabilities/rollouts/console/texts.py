@@ -114,11 +114,11 @@ TEXTS = {
     ),
     "rollouts_no_verdict": Text(
         "A deployment of this service gets no verdict, because {why}. To change that, {remedy}",
-        "该服务的部署得不到评判结论，因为{why}。请{remedy}",
+        "无法评判该服务的部署，因为{why}。请{remedy}",
     ),
     "rollouts_no_collector": Text(
         "Deployments get no verdict, because no telemetry collector runs.",
-        "没有遥测采集器在运行，因此部署得不到评判结论。",
+        "没有遥测采集器在运行，因此无法评判部署。",
     ),
     "rollouts_of_config": Text("Configuration", "配置"),
     "rollouts_config": Text("Configuration item", "配置项"),

@@ -9,21 +9,21 @@ TEXTS = {
     **field_texts.TEXTS,
     "rules": Text("Rules", "规则"),
     "rules_text": Text(
-        "Rules decide where calls go and when they are rejected. Clients obey a change "
+        "Rules decide where calls go and when they are rejected. Clients apply a change "
         "without a restart.",
-        "规则决定调用发往何处、何时被拒绝。客户端无需重启即可遵循更改。",
+        "规则决定调用发往何处、何时被拒绝。更改无需重启客户端即可生效。",
     ),
     "tab_rules": Text("Rules", "规则"),
     "rules_search": Text("Search by service or kind", "按服务或类型搜索"),
-    "rules_open": Text("Open its rules", "打开其规则"),
-    "rules_none": Text("No documents", "没有规则文档"),
+    "rules_open": Text("Open the service's rules", "查看该服务的规则"),
+    "rules_none": Text("No rules", "没有规则"),
     "rules_none_text": Text(
-        "Begin with New rule, or run ss-govern rules apply.",
-        "请从“新建规则”开始，或运行 ss-govern rules apply。",
+        "Click New rule, or run ss-govern rules apply.",
+        "点击“新建规则”，或运行 ss-govern rules apply。",
     ),
     "rules_every": Text("All services", "所有服务"),
     "rules_wide": Text("Lanes, and rules for all services", "泳道及适用于所有服务的规则"),
-    "rules_wide_none": Text("This namespace has none.", "此命名空间中没有。"),
+    "rules_wide_none": Text("This namespace has none.", "此命名空间中暂无此类规则。"),
     "rules_defaults": Text(
         "No rules: governed clients use their defaults.", "没有规则：受治理的客户端使用默认设置。"
     ),

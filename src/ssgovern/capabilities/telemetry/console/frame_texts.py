@@ -17,7 +17,7 @@ TEXTS = {
     "telemetry_change_crash": Text("Crash", "失联"),
     "telemetry_change_return": Text("Return", "恢复"),
     "telemetry_with_callees": Text("Also the services that it calls", "包括它调用的服务"),
-    "telemetry_superseded": Text("changed again since", "此后又有变更"),
+    "telemetry_superseded": Text("changed again later", "此后又有变更"),
     "telemetry_marks": Text("Changes marked on the charts ({n})", "图中标出的变更（{n}）"),
     "telemetry_ways_back": Text("All changes, and how to undo them", "全部变更及撤销方法"),
     "telemetry_to_undo": Text("To undo:", "撤销方法："),
@@ -25,7 +25,7 @@ TEXTS = {
     "telemetry_undo_ask": Text(
         "Undo “{change}”? This does the same as: {command}", "撤销“{change}”？效果等同于：{command}"
     ),
-    "telemetry_no_changes": Text("Nothing changed in this time.", "这段时间内没有变更。"),
+    "telemetry_no_changes": Text("Nothing changed in this time range.", "这段时间内没有变更。"),
     "telemetry_changes_more": Text(
         "There are more changes. Choose a service or a shorter time.",
         "还有更多变更。请选择一个服务或更短的时间范围。",
@@ -41,8 +41,8 @@ TEXTS = {
         "在图上拖动可放大；点击尖峰可查看当时的链路。",
     ),
     "telemetry_figures_of": Text("Calls in {time}: {n}", "{time} 内 {n} 次调用"),
-    "telemetry_figures_fault": Text("Figures of calls are missing: {why}", "缺少调用数据：{why}"),
-    "telemetry_bounds": Text("Set for a service", "按服务设置"),
+    "telemetry_figures_fault": Text("Call statistics are missing: {why}", "缺少调用数据：{why}"),
+    "telemetry_bounds": Text("Change the thresholds", "修改阈值"),
     "telemetry_bounds_text": Text(
         "Write lines such as reports.slow = 30s or *.failing = 5%",
         "每行一项，例如 reports.slow = 30s 或 *.failing = 5%",
@@ -53,11 +53,11 @@ TEXTS = {
     ),
     "telemetry_firing": Text("Firing alarms", "正在触发的告警"),
     "telemetry_none_firing": Text("No alarm is firing.", "没有正在触发的告警。"),
-    "telemetry_troubles": Text("Failing and slow services", "出错和缓慢的服务"),
+    "telemetry_troubles": Text("Failing and slow services", "出错或响应慢的服务"),
     "telemetry_all_calls": Text("Calls to all services", "全部服务的调用"),
     "telemetry_lately": Text("{figure} in the last minute", "最近一分钟 {figure}"),
     "telemetry_no_recent_calls": Text("None in the last 15 minutes.", "最近 15 分钟内没有调用。"),
-    "telemetry_no_troubles": Text("None in the last minute.", "最近一分钟内没有。"),
+    "telemetry_no_troubles": Text("None in the last minute.", "最近一分钟内未发现。"),
     "telemetry_recent_changes": Text("Recent changes", "最近变更"),
     "telemetry_no_recent_changes": Text("None in the last 6 hours.", "最近 6 小时内没有变更。"),
     "telemetry_namespaces_left_out": Text(

@@ -23,6 +23,7 @@ from ssgovern.bilingual import LANGUAGES
 from ssgovern.components import as_component
 from ssgovern.core.controller.access import EMPTY_ACCESS, SIGNED_ON, AccessState
 from ssgovern.errors import (
+    ErrorCode,
     NotFoundError,
     PermissionDeniedError,
     SsGovernError,
@@ -100,6 +101,7 @@ _HEADERS = {
     "permissions-policy": "camera=(), geolocation=(), microphone=()",
     "cache-control": "no-store",
 }
+_HEADLINES = {ErrorCode.NOT_FOUND: "not_found", ErrorCode.PERMISSION_DENIED: "forbidden"}
 _HEALTH_AGE_S_MAX = 5.0
 _HEALTH_WAIT_S = 0.5
 """A later result of the health checks comes with the next live update."""
@@ -293,8 +295,7 @@ class Console:
     def _failed(self, call: ConsoleCall, error: SsGovernError, picker: str = "") -> Response:
         """Return an error page."""
         problem, _ = refusal(error)
-        is_missing = isinstance(error, NotFoundError)
-        headline = call.renderer.say("not_found" if is_missing else "failed")
+        headline = call.renderer.say(_HEADLINES.get(error.code, "failed"))
         text = call.renderer.page(
             "notice",
             headline=headline,

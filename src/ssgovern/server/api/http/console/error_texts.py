@@ -23,13 +23,13 @@ IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
     ),
     ErrorCode.LIMIT_EXCEEDED: ("超过上限 {limit}",),
     ErrorCode.NOT_FOUND: (
-        "没有用户 {user}",
-        "没有令牌 {token}",
-        "没有角色 {role}",
-        "没有实例 {instance_id}",
+        "用户 {user} 不存在",
+        "令牌 {token} 不存在",
+        "角色 {role} 不存在",
+        "实例 {instance_id} 不存在",
         "集群中没有节点 {node}",
         "变更申请 {proposal} 已被处理或不存在",
-        "没有配置项 {name}，或没有这个版本",
+        "配置项 {name} 或所选的版本不存在",
     ),
     ErrorCode.REVISION_CONFLICT: (
         "变更申请 {outdated} 已过时，无法批准：请拒绝它，或基于其内容重新提交",
@@ -53,7 +53,7 @@ IN_CHINESE: Mapping[ErrorCode, tuple[str, ...]] = {
     ErrorCode.SHUTTING_DOWN: ("节点正在停止：请使用其他节点",),
     ErrorCode.SHARD_UNAVAILABLE: ("分片目前没有主副本，未做任何更改：请稍后重试",),
     ErrorCode.OUTCOME_UNKNOWN: ("更改可能已生效，也可能没有：请查看后再重试",),
-    ErrorCode.UNAVAILABLE: ("节点暂时无法应答：请稍后查看结果或重试",),
+    ErrorCode.UNAVAILABLE: ("节点暂时无法响应：请稍后查看结果或重试",),
     ErrorCode.DEADLINE_EXCEEDED: ("等待超时，更改可能已生效：请查看后再重试",),
 }
 """Message templates by error code.

@@ -91,7 +91,7 @@ OWN_TEXTS = {
         "修改后，所有已登录的地方都需要用新密码重新登录。",
     ),
     "open_access": Text(
-        "No login: this node is open only to this machine",
+        "No login is needed: only this machine can connect",
         "无需登录（仅限本机访问）",
     ),
     "live": Text("Live", "实时"),
@@ -108,10 +108,11 @@ OWN_TEXTS = {
     "no_script": Text(
         "This page is not live: scripts are turned off.", "脚本已关闭，本页不会实时更新。"
     ),
-    "not_found": Text("Page not found", "这里什么也没有"),
+    "not_found": Text("Page not found", "页面不存在"),
     "not_found_text": Text("There is no page at this address.", "该地址没有页面。"),
     "back": Text("Back to the overview", "回到总览"),
-    "failed": Text("This page could not be loaded", "无法显示"),
+    "failed": Text("This page could not be loaded", "页面加载失败"),
+    "forbidden": Text("You do not have access to this page", "你无权访问此页面"),
     "cancel": Text("Cancel", "取消"),
     "refused": Text("Refused", "被拒绝"),
     "all": Text("all", "全部"),
@@ -129,8 +130,8 @@ OWN_TEXTS = {
     "health_attention": Text("Needs attention", "需要关注"),
     "health_bad": Text("Something is broken", "出现故障"),
     "good_alone": Text(
-        "One node serves everything. A second node would keep a copy.",
-        "一个节点承担全部服务。再加一个节点即可保留副本。",
+        "This is a single node. Add nodes to keep copies of its data.",
+        "当前为单节点运行。增加节点后，数据才会有副本。",
     ),
     "good_cluster": Text(
         "{nodes} nodes serve all shards, with {copies} copies of each.",
@@ -156,7 +157,7 @@ OWN_TEXTS = {
     "checks_advice": Text("advice", "建议"),
     "why_protected": Text(
         "Protection is keeping {n} overdue sessions from expiring",
-        "{n} 个会话本应过期，现被保护机制保留",
+        "{n} 个会话已超时，因保护机制暂未过期",
     ),
     "why_unchecked": Text("{what} could not be checked: {why}", "无法检查{what}：{why}"),
     "why_moves_one": Text("{n} shard is being moved", "{n} 个分片正在迁移"),
@@ -187,7 +188,7 @@ OWN_TEXTS = {
     "minutes_ago": Text("{n} min ago", "{n} 分钟前"),
     "attention": Text("Unavailable instances", "不可用的实例"),
     "attention_none": Text("All registered instances are available.", "已注册的实例均可用。"),
-    "attention_more": Text("All {n} of them", "查看全部 {n} 个"),
+    "attention_more": Text("See all {n}", "查看全部 {n} 个"),
     "no_services": Text("No services yet", "还没有服务"),
     "connect": Text("Connect a service", "接入服务"),
     "connect_waiting": Text(
@@ -216,7 +217,8 @@ OWN_TEXTS = {
         "只有本机能访问 {addresses}。开放端口的方法见 docs/zh/operate/production.md。",
     ),
     "connect_token": Text(
-        "Programs need a token, which an admin makes under Access: put it in place of TOKEN.",
+        "Programs need a token, which an admin creates under Users and rights. Put it in place"
+        " of TOKEN.",
         "程序需要令牌，由管理员在“用户与权限”中创建：请用它替换 TOKEN。",
     ),
     "namespaces": Text("Namespaces", "命名空间"),
@@ -262,9 +264,9 @@ OWN_TEXTS = {
     "lag": Text("Lag", "复制延迟"),
     "lag_text": Text(
         "Log entries that this node has not acknowledged yet, across the shards it holds.",
-        "本节点持有副本的分片中，尚未确认已持有的条目数。",
+        "本节点持有副本的分片中，它尚未确认的日志条目数。",
     ),
-    "ever": Text("{time} since start", "历来 {time}"),
+    "ever": Text("{time} since start", "启动以来 {time}"),
     "of_kept": Text("of {n} held", "共持有 {n}"),
     "n_behind": Text("{n} behind", "{n} 个落后"),
     "loop_stall": Text("Longest stall", "最长停顿"),
@@ -281,21 +283,21 @@ OWN_TEXTS = {
     "found": Text("Instances found", "找到的实例"),
     "found_more": Text(
         "The first {n}: type more of the id or address to see others.",
-        "仅显示前 {n} 个：请输入更完整的 id 或地址。",
+        "仅显示前 {n} 个：请输入更完整的 ID 或地址。",
     ),
     "no_right_here": Text("You have no rights in this namespace", "你在此命名空间没有任何权限"),
     "all_namespaces": Text("All namespaces", "全部命名空间"),
-    "only_attention": Text("Only those that need attention", "仅需要关注的"),
+    "only_attention": Text("Only services that need attention", "只看需要关注的服务"),
     "name": Text("Name", "名称"),
     "traffic": Text("In traffic", "可用情况"),
     "instance_calls": Text("Calls", "调用"),
-    "revision": Text("Revision", "修订"),
+    "revision": Text("Revision", "修订号"),
     "none_need_attention": Text("No service needs attention", "没有需要关注的服务"),
     "no_match": Text("No service or instance matches", "没有匹配的服务或实例"),
     "no_match_text": Text(
         "Search matches part of a service name, instance id or host, or an address such as "
         "10.0.0.5:8080, in the selected namespace.",
-        "在所选命名空间中，按服务名、实例 id 或主机的一部分，或按地址（如 10.0.0.5:8080）搜索。",
+        "在所选命名空间中，按服务名、实例 ID 或主机的一部分，或按地址（如 10.0.0.5:8080）搜索。",
     ),
     # --- service
     "shard": Text("Shard", "分片"),
@@ -326,7 +328,7 @@ OWN_TEXTS = {
         'Write one JSON object whose values are texts, such as {{"env": "gray"}}.',
         '请填写一个值为文本的 JSON 对象，例如 {{"env": "gray"}}。注意使用英文引号和逗号。',
     ),
-    "metadata_same": Text("You have changed nothing.", "内容没有变化。"),
+    "metadata_same": Text("Nothing has changed.", "内容没有变化。"),
     "metadata_version": Text(
         ". Traffic rules still use the version that it registered with: {version}",
         "。流量规则仍使用它注册时的版本：{version}",
@@ -347,20 +349,18 @@ OWN_TEXTS = {
     "status_down": Text("down", "已停止"),
     "persistent": Text("persistent", "持久"),
     "ephemeral": Text("ephemeral", "临时"),
-    "find_instance": Text(
-        "Filter instances: id, zone, metadata…", "筛选实例：id、可用区、元数据……"
-    ),
+    "find_instance": Text("Filter by id, zone or metadata", "按 ID、可用区或元数据筛选"),
     "no_instances": Text("No instances", "没有实例"),
     "no_instances_text": Text(
         "No instance is currently registered for this service.",
-        "没有实例注册该服务，或者均已离开。",
+        "该服务当前没有已注册的实例。",
     ),
     "subscribers": Text("Subscribers", "订阅者"),
-    "subscribers_none": Text("This service has no subscribers.", "没有订阅者关注该服务。"),
+    "subscribers_none": Text("This service has no subscribers.", "该服务没有订阅者。"),
     "subscribers_text": Text(
-        "The applications that follow this service, through any protocol. Only ss-govern's own"
+        "These applications subscribe to this service, through any protocol. Only ss-govern's own"
         " clients report the revision that they have applied.",
-        "通过任一协议订阅该服务的应用。只有 ss-govern 自己的客户端会报告已应用的修订。",
+        "通过任一协议订阅该服务的应用。只有 ss-govern 自己的客户端会报告已应用的修订号。",
     ),
     "has_it": Text("up to date", "最新"),
     "is_behind": Text("behind for {time}", "落后 {time}"),
@@ -368,12 +368,12 @@ OWN_TEXTS = {
     "client": Text("Client", "客户端"),
     "applied": Text("Applied", "已应用"),
     "timeline": Text("Recent events", "最近事件"),
-    "stored_where": Text("Where it is stored", "存储位置"),
-    "timeline_none": Text("Nothing changed recently.", "最近没有变更。"),
+    "stored_where": Text("Shard and replicas", "分片与副本"),
+    "timeline_none": Text("There are no recent events.", "最近没有事件。"),
     "disable_ask": Text(
         "Take {id} out of service? Subscribers are notified immediately and stop sending it "
         "traffic. It stays disabled until it is enabled, even if it registers again.",
-        "下线 {id}？订阅者会立即得知并不再向它发送流量。即使它重新注册也保持下线，直到有人上线。",
+        "下线 {id}？订阅者会立即得知并不再向它发送流量。即使它重新注册也保持下线，直到手动上线。",
     ),
     "enable_ask": Text("Put {id} back in service?", "重新上线 {id}？"),
     "drain_ask": Text(
@@ -392,7 +392,7 @@ OWN_TEXTS = {
     "disable_n_ask": Text(
         "Take {n} instances out of service: {ids}? They stay disabled until they are enabled,"
         " even if they register again.",
-        "下线 {n} 个实例：{ids}？即使重新注册也保持下线，直到有人上线。",
+        "下线 {n} 个实例：{ids}？即使重新注册也保持下线，直到手动上线。",
     ),
     "enable_n_ask": Text(
         "Put {n} instances back in service: {ids}?", "重新上线 {n} 个实例：{ids}？"
@@ -409,7 +409,7 @@ OWN_TEXTS = {
     "did_reset": Text(
         "{id} was reset to its own weight and metadata", "{id} 已恢复自身的权重和元数据"
     ),
-    "did_metadata": Text("The metadata of {id} is changed", "{id} 的元数据已修改"),
+    "did_metadata": Text("Changed the metadata of {id}", "{id} 的元数据已修改"),
     "did_weight": Text("{id} has weight {weight}", "{id} 的权重为 {weight}"),
     "did_enable": Text("{id} is back in service", "{id} 已上线"),
     "did_disable": Text("{id} is out of service", "{id} 已下线"),
@@ -517,7 +517,7 @@ OWN_TEXTS = {
     "kind_lease": Text("HTTP lease", "HTTP 租约"),
     "protected": Text("protected", "受保护"),
     "closing": Text("connection closed", "连接已关闭"),
-    "find_session": Text("Filter: client or session id", "筛选：客户端或会话 id"),
+    "find_session": Text("Filter: client or session id", "筛选：客户端或会话 ID"),
     # --- events
     "events_text": Text(
         "Recent events, newest first. Nodes keep them in memory until they restart.",

@@ -217,7 +217,7 @@ def _health(
         if health.word != "good":
             (bad if health.word == "bad" else notes).append(say(f"why_cluster_{health.word}"))
     if empty := sum(1 for line in summary.lines if not line.available):
-        notes.append(say("why_no_instances", n=empty))
+        notes.append(say("why_no_instances", n=f"{empty:,}"))
     levels = {each.level for each in findings} - {"advice"}
     level = "bad" if bad or "bad" in levels else "attention" if notes or levels else "good"
     text = ""
