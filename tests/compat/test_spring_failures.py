@@ -107,6 +107,24 @@ def test_a_gateway_obeys_the_mark_and_removes_it(watched: Watched, release: str,
     assert [get(edge.port, "/database")[0] for _ in range(4)] == [200, 200, 200, 503]
 
 
+def test_an_imported_limit_on_a_route_holds_and_blames_no_service(watched: Watched) -> None:
+    """Regression: it limited nothing, and a gateway's refusals were errors of a healthy service."""
+    spring, site = watched.spring, watched.spring.site
+    route = [
+        e.replace("id=limited", "id=shop-route") for e in route_to_stock("boot3", "Edge", "limited")
+    ]
+    app, edge = members(watched, "limited"), spring.probe("boot3", "Edge", *_FULL, *route)
+    app.registered()
+    wait_until(lambda: get(edge.port, "/login")[0] == 200, edge.said, START_S)
+    flow = {"resource": "shop-route", "resourceMode": 0, "count": 3, "intervalSec": 3600}
+    (file := site.path / "flow.json").write_text(json.dumps([flow]))
+    (site.path / "routes.yml").write_text("routes: [{id: shop-route, uri: 'lb://limited'}]")
+    words = f"rules import --from sentinel --service edge {file} {site.path}/routes.yml --json"
+    assert ": enforced" in site.apply(json.loads(site.run(words))["yaml"])
+    assert [get(edge.port, "/login")[0] for _ in range(30)] == [200] * 3 + [429] * 27
+    becomes(lambda: watched.counts("status", service="limited", side="caller").get("4xx"), (27, 0))
+
+
 @contextmanager
 def users(caller: Program) -> Iterator[set[int]]:
     """Log in through the caller. A fifth of the calls have a wrong password or invalid input."""

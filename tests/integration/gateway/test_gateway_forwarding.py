@@ -205,3 +205,12 @@ def test_a_rollout_keeps_a_browser_on_one_version(
     assert (reached(cookie, "*/*"), reached(cookie, "text/html")) == ({ports[1]}, {*ports[:2]})
     step(1, 1, 0)
     assert reached(cookie, "text/html") == reached(cookie, "*/*") == {ports[0]}
+
+
+def test_the_mark_of_a_failure_does_not_reach_the_user(gateway: Gateway) -> None:
+    """That holds for a direct route, and for one that passes the script."""
+    entries = "- {match: {path: /a/*}, forward: old, strip: /a}\n- {forward: old}"
+    assert gateway.load(f"{HEAD}{entries}") == []
+    for path in ("/a/b", "/c"):
+        reply = gateway.call(path, {"x-reply-ssg-failed": "1", "x-reply-x-other": "1"})
+        assert (reply.headers["ssg-failed"], reply.headers["x-other"]) == (None, "1")

@@ -17,11 +17,12 @@ import org.springframework.web.servlet.mvc.method.annotation.ResponseBodyAdvice;
 
 /**
  * Shows a request what its controller in Spring MVC has thrown or returned, and changes neither. It
- * comes ahead of the application's advice, which may wrap or encrypt a body.
+ * comes ahead of the application's advice, which may wrap or encrypt a body. It is not final,
+ * because an application's aspect may select every advice.
  */
 @ControllerAdvice
 @Order(Ordered.HIGHEST_PRECEDENCE)
-final class MvcOutcomes implements ResponseBodyAdvice<Object> {
+class MvcOutcomes implements ResponseBodyAdvice<Object> {
   /** After the resolvers that write the answers of rules, and ahead of the application's. */
   private static final int RESOLVER_ORDER = Ordered.HIGHEST_PRECEDENCE + 1;
 

@@ -108,6 +108,8 @@ final class WebFluxOutcomes implements HandlerResultHandler, Ordered {
     protected boolean isEligible(Class<?> type) {
       return super.isEligible(type)
           && !Modifier.isFinal(type.getModifiers())
+          && Stream.of(type.getDeclaredConstructors())
+              .anyMatch(each -> !Modifier.isPrivate(each.getModifiers()))
           && Stream.of(ReflectionUtils.getAllDeclaredMethods(type)).noneMatch(Advising::isSealed);
     }
 
