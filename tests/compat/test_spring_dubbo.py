@@ -62,7 +62,7 @@ class Shop:
         spring.token = granted_token(
             self.site.env,
             "stock",
-            *documented_needs("reference/spring-starter", "stock"),
+            *documented_needs("reference/spring-basic-mode", "stock"),
             *documented_needs("guides/traffic/sentinel-and-dubbo", "stock"),
             *("--uses=seata", f"--dubbo-group={dubbo_group}"),
         )
