@@ -11,19 +11,10 @@ files=tests/compat
 
 # The builds are too short to repay the JVM's optimizing compiler.
 export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1"
-.venv/bin/python tests/compat/install.py
-.venv/bin/python tests/compat/install_telemetry.py
-.venv/bin/python tests/compat/install_registries.py
-.venv/bin/python tests/compat/install_zookeeper.py
-.venv/bin/python tests/compat/install_sign_on.py
-.venv/bin/python tests/compat/install_seata.py
-.venv/bin/python tests/compat/install_spring.py
-.venv/bin/python tests/compat/install_spring_config.py
-.venv/bin/python tests/compat/install_spring_field.py
-.venv/bin/python tests/compat/install_spring_shop.py
-.venv/bin/python tests/compat/install_spring_alibaba.py
-.venv/bin/python tests/compat/install_tls.py
-.venv/bin/python tests/compat/install_stock.py
+for name in clients telemetry registries zookeeper sign_on seata spring \
+    spring_config spring_field spring_shop spring_alibaba tls stock; do
+    PYTHONPATH=tests/compat .venv/bin/python -m "installers.$name"
+done
 
 workers=${WORKERS:-2}
 is_whole=false

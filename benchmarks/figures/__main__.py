@@ -79,7 +79,7 @@ def _measure(jar: Path, steps: list[str]) -> StoredRun:
     if missing := [package for program, package in needed.items() if not shutil.which(program)]:
         sys.exit(f"Install the peers first: apt-get install {' '.join(missing)}")
     if "--victorialogs" in commands and not _VICTORIALOGS.exists():
-        sys.exit(f"Build VictoriaLogs first: {sys.executable} tests/compat/install_telemetry.py")
+        sys.exit("Build VictoriaLogs first: PYTHONPATH=tests/compat python -m installers.telemetry")
     if _git("status", "--porcelain", "--", "src", "benchmarks"):
         sys.exit("Commit src/ and benchmarks/ first, because the result names its commit.")
     try:

@@ -9,7 +9,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 from itertools import chain
 
 import pytest
-from pages import ROOT, stamp_of
+from harness.pages import ROOT, stamp_of
 
 # Some tests play many clients with the benchmark's code, which is not installed.
 sys.path.append(str(ROOT))

@@ -5,9 +5,9 @@ from __future__ import annotations
 import runpy
 
 import pytest
-from pages import EXAMPLES as FOLDER
-from pages import ROOT, commands
-from programs import EXAMPLES
+from harness.pages import EXAMPLES as FOLDER
+from harness.pages import ROOT, commands
+from harness.programs import EXAMPLES
 
 PAGES = sorted(path.name for path in FOLDER.iterdir() if path.is_dir())
 

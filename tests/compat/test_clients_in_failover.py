@@ -13,8 +13,8 @@ from contextlib import ExitStack
 from dataclasses import dataclass, field
 
 import pytest
-from balancer import balancing
-from programs import (
+from harness.balancer import balancing
+from harness.programs import (
     CHANGE_S_MAX,
     HAS_DIG,
     HAS_JAVA,

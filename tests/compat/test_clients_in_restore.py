@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from programs import PRESENT, START_S_MAX, Terminals, ports_in, until_all
+from harness.programs import PRESENT, START_S_MAX, Terminals, ports_in, until_all
 from support.nacos_clients import nacos_port
 from support.ports import free_port
 from support.processes import NodeProcess
@@ -77,7 +77,7 @@ def test_nacos_clients_recover_from_a_failed_subscription_and_registration(tmp_p
         process.kill()
         # Without the old leases, a listed instance proves a new registration.
         process.data_dir = tmp_path / "empty"
-        process.launcher = (sys.executable, str(Path(__file__).with_name("failing_redo.py")))
+        process.launcher = (sys.executable, str(Path(__file__).parent / "harness/failing_redo.py"))
         node.start()
         node.register("orders", NEW)
         until_all(views, {*own, NEW})

@@ -10,8 +10,8 @@ from dataclasses import dataclass
 from pathlib import Path
 
 import pytest
-from pages import commands
-from programs import (
+from harness.pages import commands
+from harness.programs import (
     CHANGE_S_MAX,
     HAS_DIG,
     HAS_JAVA,
@@ -58,7 +58,7 @@ class Floor:
 
     def operate(self, function: str, *calls: tuple[object, ...]) -> None:
         """Call a function of operations.py once for each tuple of arguments."""
-        script = str(Path(__file__).with_name("operations.py"))
+        script = str(Path(__file__).parent / "harness/operations.py")
         command = [".venv/bin/python", script, function, json.dumps(calls)]
         done = self.terminals.run(command, "python")
         assert done.returncode == 0, done.stderr

@@ -29,8 +29,8 @@ from company.sign_on import SignOn
 from company.site import MACHINE, CompanySite, Part
 from company.telemetry import Telemetry
 from company.transactions import Transactions
-from eight_faults import FAULT_S, OF_ONE_NODE, OUTAGES, Fault, enter_network
-from install_stock import BUILT
+from faults.eight_faults import FAULT_S, OF_ONE_NODE, OUTAGES, Fault, enter_network
+from installers.stock import BUILT
 
 pytestmark = pytest.mark.timeout(1800)
 

@@ -11,9 +11,17 @@ from pathlib import Path
 
 import httpx
 import pytest
-from install_registries import REGISTRIES, has_registry
-from pages import INSTALLED
-from programs import CHANGE_S_MAX, HAS_JAVA, ISOLATED, START_S_MAX, Program, is_listening, until_all
+from harness.pages import INSTALLED
+from harness.programs import (
+    CHANGE_S_MAX,
+    HAS_JAVA,
+    ISOLATED,
+    START_S_MAX,
+    Program,
+    is_listening,
+    until_all,
+)
+from installers.registries import REGISTRIES, has_registry
 from support.ports import free_port
 from support.processes import NodeProcess
 from support.waiting import wait_until

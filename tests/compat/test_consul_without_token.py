@@ -6,8 +6,8 @@ from pathlib import Path
 
 import httpx
 import pytest
-from install_registries import has_registry
-from originals import original_consul
+from installers.registries import has_registry
+from servers.originals import original_consul
 from support.consul_lists import TOKENLESS_READS
 
 

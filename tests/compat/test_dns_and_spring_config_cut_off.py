@@ -13,10 +13,10 @@ from pathlib import Path
 import dns.resolver
 import httpx
 import pytest
-from eight_faults import enter_network
-from install_spring_config import BUILT
-from pages import ROOT
-from programs import ISOLATED, START_S_MAX, Program, is_listening
+from faults.eight_faults import enter_network
+from harness.pages import ROOT
+from harness.programs import ISOLATED, START_S_MAX, Program, is_listening
+from installers.spring_config import BUILT
 from support.clusters import Cluster, is_whole
 from support.processes import NodeProcess
 from support.waiting import wait_until

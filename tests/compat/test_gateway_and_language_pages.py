@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from install_telemetry import TOOLS, is_installed
-from pages import ROOT
+from harness.pages import ROOT
+from installers.telemetry import TOOLS, is_installed
 from support.tutorials import Reader
 
 from ssgovern.gateway.envoy.directory import try_lock

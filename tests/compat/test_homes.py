@@ -14,10 +14,10 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from eight_faults import enter_network
-from pages import INSTALLED
-from spring_programs import Program, needs_spring
-from stock_watch import fetch, repeat
+from faults.eight_faults import enter_network
+from faults.stock_watch import fetch, repeat
+from harness.pages import INSTALLED
+from harness.spring_programs import Program, needs_spring
 from support.clusters import Cluster, is_whole
 from support.home_sites import WAIT_S, HomeSite
 from support.processes import NodeProcess

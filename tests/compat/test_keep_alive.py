@@ -19,7 +19,7 @@ from statistics import quantiles
 
 import httpx
 import pytest
-from install_telemetry import TOOLS, is_installed
+from installers.telemetry import TOOLS, is_installed
 from support.callees import FACES, Face
 from support.certificates import Papers
 from support.ports import free_port

@@ -19,7 +19,7 @@ from typing import Any
 import httpx
 import pytest
 import yaml
-from control_plane import (
+from servers.control_plane import (
     BIN,
     CHART,
     IMAGE,

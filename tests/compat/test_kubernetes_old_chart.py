@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from control_plane import BIN
-from install_registries import has_registry
+from installers.registries import has_registry
+from servers.control_plane import BIN
 from support.forked import run_forked
 from support.hosts import Hosts
 from support.pods import NAMESPACE, ROOT, Pods, files_in, manifests

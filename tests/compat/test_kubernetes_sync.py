@@ -14,7 +14,7 @@ from typing import Any
 
 import pytest
 import yaml
-from control_plane import WAIT_S, ControlPlane, KubeNamespace, control_plane, render
+from servers.control_plane import WAIT_S, ControlPlane, KubeNamespace, control_plane, render
 from support.forked import run_forked
 from support.migrating import wait_serving
 from support.pods import manifests

@@ -21,8 +21,11 @@ from typing import NamedTuple
 
 import httpx
 import pytest
-from install_stock import BUILT
-from leaving_site import (
+from faults.stock_applications import ALL
+from faults.stock_watch import repeat
+from harness.programs import ISOLATED, Program
+from installers.stock import BUILT
+from leaving.site import (
     JAVA_14,
     NACOS,
     NODES,
@@ -32,9 +35,6 @@ from leaving_site import (
     content_of,
     publish,
 )
-from programs import ISOLATED, Program
-from stock_applications import ALL
-from stock_watch import repeat
 from support.hosts import Hosts
 from support.planted import PLANTED, equal_data, fill, found_in, planted_data
 from support.waiting import wait_until

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from install_telemetry import SENDERS, TOOLS, is_installed
+from installers.telemetry import SENDERS, TOOLS, is_installed
 from support.forked import run_forked
 from support.ports import free_port
 from support.telemetry import Watched

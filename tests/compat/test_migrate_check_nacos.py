@@ -11,9 +11,9 @@ from typing import Any
 
 import httpx
 import pytest
-from pages import INSTALLED
-from programs import Program
-from real_nacos import ADMIN, ADMIN_PASSWORD, RealNacos, real_nacos
+from harness.pages import INSTALLED
+from harness.programs import Program
+from servers.real_nacos import ADMIN, ADMIN_PASSWORD, RealNacos, real_nacos
 from support.forked import ForkedCommand, run_forked
 from support.migrating import wait_serving
 from support.nacos_clients import nacos_port

@@ -17,10 +17,10 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from leaving_lists import BalancedCompany, ListWatch, Service, run_in_background
-from programs import Program
-from real_nacos import RealNacos, real_cluster
-from stock_watch import repeat
+from faults.stock_watch import repeat
+from harness.programs import Program
+from leaving.lists import BalancedCompany, ListWatch, Service, run_in_background
+from servers.real_nacos import RealNacos, real_cluster
 from support.forked import ForkedCommand
 from support.leaving_nacos import NewCluster, new_cluster
 from support.nacos_clients import nacos_port

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from install_registries import has_registry
-from originals import original_consul, original_eureka
+from installers.registries import has_registry
+from servers.originals import original_consul, original_eureka
 from support.migrating import (
     HOST,
     BridgeRuns,

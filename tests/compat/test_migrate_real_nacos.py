@@ -8,7 +8,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
-from real_nacos import RealNacos, real_nacos
+from servers.real_nacos import RealNacos, real_nacos
 from support import nacos_moves
 from support.nacos_moves import Move
 from support.ports import free_port

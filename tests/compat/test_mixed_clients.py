@@ -14,8 +14,8 @@ from contextlib import ExitStack
 from functools import partial
 
 import pytest
-from install_stock import BUILT
-from spring_programs import START_S, Program, SpringSite, spring_site
+from harness.spring_programs import START_S, Program, SpringSite, spring_site
+from installers.stock import BUILT
 from support.nacos_clients import nacos_port
 from support.ports import free_port
 from support.proxies import Traffic, get

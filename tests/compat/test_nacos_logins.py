@@ -9,9 +9,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import pytest
-from install_tls import BUILT
-from programs import START_S_MAX, Program, is_listening
-from real_nacos import ADMIN, ADMIN_PASSWORD, RealNacos, real_nacos
+from harness.programs import START_S_MAX, Program, is_listening
+from installers.tls import BUILT
+from servers.real_nacos import ADMIN, ADMIN_PASSWORD, RealNacos, real_nacos
 from support.leaving_nacos import NewCluster, new_cluster
 from support.nacos_clients import nacos_port
 from support.waiting import wait_until

@@ -17,7 +17,15 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from programs import HAS_JAVA, START_S_MAX, Program, Terminals, is_listening, ports_in, until_all
+from harness.programs import (
+    HAS_JAVA,
+    START_S_MAX,
+    Program,
+    Terminals,
+    is_listening,
+    ports_in,
+    until_all,
+)
 from support.clusters import Cluster, has_rejoined, is_whole, until_status
 from support.nacos_clients import nacos_port
 

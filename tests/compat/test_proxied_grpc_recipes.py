@@ -13,7 +13,7 @@ import grpc
 import pytest
 import yaml
 from google.protobuf.wrappers_pb2 import StringValue
-from install_telemetry import SENDERS, TOOLS, is_installed
+from installers.telemetry import SENDERS, TOOLS, is_installed
 from support.ports import free_port
 from support.proxies import Command, Site, running_site
 from support.tutorials import blocks

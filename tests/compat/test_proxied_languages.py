@@ -13,7 +13,7 @@ from pathlib import Path
 import grpc
 import pytest
 from google.protobuf.wrappers_pb2 import StringValue
-from install_telemetry import SENDERS, TOOLS, is_installed
+from installers.telemetry import SENDERS, TOOLS, is_installed
 from support.ports import free_port
 from support.proxies import Command, Site, get, running_site
 

@@ -16,13 +16,13 @@ from contextlib import AsyncExitStack
 from functools import partial, reduce
 from typing import Any
 
-import probing_callers
 import pytest
 import yaml
-from probed_services import Reply, Trial, instances
-from programs import HAS_JAVA, ISOLATED
-from rule_probes import NEEDS, OUT_OF_REACH, PROBES, VARIANTS, WITHOUT_EFFECT, Probe
-from spring_programs import SpringSite, spring_site
+from harness.programs import HAS_JAVA, ISOLATED
+from harness.spring_programs import SpringSite, spring_site
+from probes import probing_callers
+from probes.probed_services import Reply, Trial, instances
+from probes.rule_probes import NEEDS, OUT_OF_REACH, PROBES, VARIANTS, WITHOUT_EFFECT, Probe
 from support.nacos_clients import nacos_port
 from support.ports import free_port
 

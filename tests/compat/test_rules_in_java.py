@@ -11,7 +11,7 @@ from functools import partial
 
 import httpx
 import pytest
-from programs import (
+from harness.programs import (
     CHANGE_S_MAX,
     HAS_JAVA,
     ISOLATED,

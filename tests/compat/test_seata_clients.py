@@ -13,9 +13,9 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from install_seata import BUILT
-from pages import INSTALLED
-from programs import ISOLATED, START_S_MAX, Program, is_listening, until_all
+from harness.pages import INSTALLED
+from harness.programs import ISOLATED, START_S_MAX, Program, is_listening, until_all
+from installers.seata import BUILT
 from support.clusters import Cluster, is_whole, until_status
 from support.databases import Database, mariadb, postgresql
 from support.waiting import wait_until

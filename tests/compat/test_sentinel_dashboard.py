@@ -12,7 +12,15 @@ from typing import Any
 
 import httpx
 import pytest
-from programs import HAS_JAVA, ISOLATED, START_S_MAX, Program, Terminals, is_listening, until_all
+from harness.programs import (
+    HAS_JAVA,
+    ISOLATED,
+    START_S_MAX,
+    Program,
+    Terminals,
+    is_listening,
+    until_all,
+)
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.skipif(

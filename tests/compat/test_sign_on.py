@@ -15,7 +15,7 @@ from typing import Any
 
 import httpx
 import pytest
-from install_sign_on import PROVIDER
+from installers.sign_on import PROVIDER
 from playwright.sync_api import Browser, Page, expect
 from support.browsers import chromium
 from support.clusters import Cluster

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from install_spring_config import BUILT
-from pages import ROOT
-from spring_programs import START_S, Program, SpringSite, spring_site
+from harness.pages import ROOT
+from harness.spring_programs import START_S, Program, SpringSite, spring_site
+from installers.spring_config import BUILT
 from support.ports import free_port
 from support.tutorials import Reader, blocks
 from support.waiting import wait_until

@@ -7,11 +7,11 @@ from collections.abc import Iterator
 from typing import NamedTuple
 
 import pytest
-from brokers import started
-from install_spring import JAVA_8
-from install_spring_alibaba import BUILT, ROCKETMQ
-from scripted_service import scripted_service
-from spring_programs import START_S, Program, spring_site
+from harness.scripted_service import scripted_service
+from harness.spring_programs import START_S, Program, spring_site
+from installers.spring import JAVA_8
+from installers.spring_alibaba import BUILT, ROCKETMQ
+from servers.brokers import started
 from support.forked import run_forked
 from support.ports import free_port
 from support.proxies import Site, get

@@ -10,8 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from install_spring import RELEASES
-from spring_programs import (
+from harness.spring_programs import (
     START_S,
     SpringSite,
     needs_spring,
@@ -19,6 +18,7 @@ from spring_programs import (
     routes_of,
     spring_site,
 )
+from installers.spring import RELEASES
 from support.certificates import Papers
 from support.clusters import Cluster, is_whole, until_status
 from support.forked import run_forked

@@ -11,9 +11,9 @@ from typing import Any
 
 import httpx
 import pytest
-from install_spring_config import BUILT, RELEASES
-from pages import ROOT
-from spring_programs import START_S, Program, SpringSite, spring_site
+from harness.pages import ROOT
+from harness.spring_programs import START_S, Program, SpringSite, spring_site
+from installers.spring_config import BUILT, RELEASES
 from support.forked import run_forked
 from support.ports import free_port
 from support.waiting import wait_until

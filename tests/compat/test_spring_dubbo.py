@@ -17,9 +17,9 @@ from typing import Any
 
 import httpx
 import pytest
-from install_stock import BUILT
-from install_telemetry import TOOLS
-from spring_programs import START_S, Program, SpringSite, spring_site
+from harness.spring_programs import START_S, Program, SpringSite, spring_site
+from installers.stock import BUILT
+from installers.telemetry import TOOLS
 from support.nacos_clients import nacos_port
 from support.ports import free_port
 from support.proxies import Traffic, get

@@ -7,9 +7,9 @@ from collections.abc import Iterator
 from contextlib import ExitStack, suppress
 
 import pytest
-from install_spring import BUILT
-from install_telemetry import TOOLS, is_installed
-from spring_programs import START_S, Program, SpringSite, needs_spring, spring_site
+from harness.spring_programs import START_S, Program, SpringSite, needs_spring, spring_site
+from installers.spring import BUILT
+from installers.telemetry import TOOLS, is_installed
 from support.ports import free_port
 from support.proxies import Command, Traffic, get
 from support.telemetry import CollectorProcess

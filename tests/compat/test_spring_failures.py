@@ -11,10 +11,10 @@ from contextlib import contextmanager
 
 import httpx
 import pytest
-from install_spring import RELEASES
-from pages import ROOT
-from scripted_service import ScriptedService
-from spring_programs import START_S, Program, needs_spring, route_to_stock, spring_site
+from harness.pages import ROOT
+from harness.scripted_service import ScriptedService
+from harness.spring_programs import START_S, Program, needs_spring, route_to_stock, spring_site
+from installers.spring import RELEASES
 from support.proxies import get
 from support.telemetry import CollectorProcess
 from support.waiting import wait_until

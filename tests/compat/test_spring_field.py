@@ -11,11 +11,11 @@ from typing import Any
 
 import httpx
 import pytest
-from brokers import started
-from install_spring import JAVA_8
-from install_spring_field import BUILT, OF_THE_FIELD, REDIS, VERSIONS, Version
-from scripted_service import ScriptedService, scripted_service
-from spring_programs import START_S, Program, SpringSite, spring_site
+from harness.scripted_service import ScriptedService, scripted_service
+from harness.spring_programs import START_S, Program, SpringSite, spring_site
+from installers.spring import JAVA_8
+from installers.spring_field import BUILT, OF_THE_FIELD, REDIS, VERSIONS, Version
+from servers.brokers import started
 from support.ports import free_port
 from support.proxies import Traffic, get
 from support.waiting import wait_until

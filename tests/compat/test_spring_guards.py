@@ -16,11 +16,9 @@ import httpx
 import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestServer
-from balancer import balancing
-from install_spring import RELEASES
-from install_stock import BUILT as STOCK
-from scripted_service import ScriptedService, scripted_service
-from spring_programs import (
+from harness.balancer import balancing
+from harness.scripted_service import ScriptedService, scripted_service
+from harness.spring_programs import (
     START_S,
     Program,
     SpringSite,
@@ -29,6 +27,8 @@ from spring_programs import (
     routes_of,
     spring_site,
 )
+from installers.spring import RELEASES
+from installers.stock import BUILT as STOCK
 from support.nacos_clients import nacos_port
 from support.ports import free_port
 from support.proxies import get

@@ -16,9 +16,16 @@ from typing import Any
 
 import httpx
 import pytest
-from install_spring import RELEASES
-from programs import ISOLATED
-from spring_programs import START_S, Program, SpringSite, needs_spring, routes_of, spring_site
+from harness.programs import ISOLATED
+from harness.spring_programs import (
+    START_S,
+    Program,
+    SpringSite,
+    needs_spring,
+    routes_of,
+    spring_site,
+)
+from installers.spring import RELEASES
 from support.certificates import Papers
 from support.clusters import Cluster, is_whole, until_status
 from support.forked import run_forked

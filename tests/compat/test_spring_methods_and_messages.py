@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 import httpx
 import pytest
-from brokers import start_kafka, start_rabbitmq, started
-from install_spring import JAVA_8, RELEASES
-from install_spring_shop import BUILT, SOURCES
-from scripted_service import ScriptedService, scripted_service
-from spring_programs import START_S, Program, SpringSite, spring_site
+from harness.scripted_service import ScriptedService, scripted_service
+from harness.spring_programs import START_S, Program, SpringSite, spring_site
+from installers.spring import JAVA_8, RELEASES
+from installers.spring_shop import BUILT, SOURCES
+from servers.brokers import start_kafka, start_rabbitmq, started
 from support.waiting import wait_until
 
 pytestmark = [

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import httpx
 import pytest
-from pages import INSTALLED
-from recording_balancer import Exchange, RecordingBalancer, recording
-from spring_programs import START_S, Program, needs_spring
+from harness.pages import INSTALLED
+from harness.recording_balancer import Exchange, RecordingBalancer, recording
+from harness.spring_programs import START_S, Program, needs_spring
 from support.ports import free_port
 
 from benchmarks.company.events import CLIENTS

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import httpx
 import pytest
-from install_spring import ARCHIVES
-from recording_balancer import RecordingBalancer, recording
-from spring_programs import START_S, Program, SpringSite, needs_spring, spring_site
+from harness.recording_balancer import RecordingBalancer, recording
+from harness.spring_programs import START_S, Program, SpringSite, needs_spring, spring_site
+from installers.spring import ARCHIVES
 from support.archives import extract
 from support.clusters import Cluster, is_whole
 from support.ports import free_port

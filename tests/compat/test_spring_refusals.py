@@ -6,8 +6,8 @@ from collections.abc import Iterator
 
 import httpx
 import pytest
-from scripted_service import scripted_service
-from spring_programs import Program, SpringSite, needs_spring, route_to_stock, spring_site
+from harness.scripted_service import scripted_service
+from harness.spring_programs import Program, SpringSite, needs_spring, route_to_stock, spring_site
 
 pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 

@@ -12,11 +12,8 @@ from typing import Any
 
 import httpx
 import pytest
-from install_spring import RELEASES
-from install_stock import BUILT as STOCK
-from install_telemetry import is_installed
-from scripted_service import ScriptedService, scripted_service
-from spring_programs import (
+from harness.scripted_service import ScriptedService, scripted_service
+from harness.spring_programs import (
     Program,
     SpringSite,
     needs_spring,
@@ -24,6 +21,9 @@ from spring_programs import (
     routes_of,
     spring_site,
 )
+from installers.spring import RELEASES
+from installers.stock import BUILT as STOCK
+from installers.telemetry import is_installed
 from support.nacos_clients import nacos_port
 from support.ports import free_port
 from support.proxies import get

@@ -12,8 +12,15 @@ from pathlib import Path
 
 import httpx
 import pytest
-from install_spring import JAVA_8, ROOT, STARTER_ON_BOOT_2
-from spring_programs import START_S, Program, SpringSite, needs_spring, route_to_stock, spring_site
+from harness.spring_programs import (
+    START_S,
+    Program,
+    SpringSite,
+    needs_spring,
+    route_to_stock,
+    spring_site,
+)
+from installers.spring import JAVA_8, ROOT, STARTER_ON_BOOT_2
 from support.ports import free_port
 from support.proxies import Traffic, get
 from support.roles import token_with

@@ -7,7 +7,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from spring_programs import START_S, Program, SpringSite, needs_spring, route_to_stock, spring_site
+from harness.spring_programs import (
+    START_S,
+    Program,
+    SpringSite,
+    needs_spring,
+    route_to_stock,
+    spring_site,
+)
 from support.certificates import Papers
 from support.nacos_clients import nacos_port
 from support.proxies import get

@@ -7,9 +7,8 @@ from typing import NamedTuple
 
 import httpx
 import pytest
-from install_telemetry import is_installed
-from scripted_service import ScriptedService, scripted_service
-from spring_programs import (
+from harness.scripted_service import ScriptedService, scripted_service
+from harness.spring_programs import (
     START_S,
     SpringSite,
     needs_spring,
@@ -17,6 +16,7 @@ from spring_programs import (
     routes_of,
     spring_site,
 )
+from installers.telemetry import is_installed
 from support.telemetry import CollectorProcess
 from support.waiting import wait_until
 

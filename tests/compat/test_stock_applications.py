@@ -17,7 +17,7 @@ from contextlib import ExitStack, contextmanager
 from functools import partial
 
 import pytest
-from eight_faults import (
+from faults.eight_faults import (
     FAULT_S,
     OF_ONE_NODE,
     OUTAGES,
@@ -26,11 +26,11 @@ from eight_faults import (
     all_restart,
     enter_network,
 )
-from fault_table import report
-from install_stock import BUILT
-from stock_applications import chosen
-from stock_site import LOGS, MACHINES, OPERATOR, Process, StockSite
-from stock_watch import CALLS, Watch, repeat
+from faults.fault_table import report
+from faults.stock_applications import chosen
+from faults.stock_site import LOGS, MACHINES, OPERATOR, Process, StockSite
+from faults.stock_watch import CALLS, Watch, repeat
+from installers.stock import BUILT
 from support.admissions import Event, unadmitted
 from support.waiting import wait_until
 

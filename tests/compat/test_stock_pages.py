@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 
 import pytest
-from install_stock import SOURCES
-from stock_applications import ALL, PAGE_OF_SETTINGS, Application, settings
+from faults.stock_applications import ALL, PAGE_OF_SETTINGS, Application, settings
+from installers.stock import SOURCES
 from support.tutorials import DOCS, blocks
 
 

@@ -13,8 +13,8 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from install_telemetry import SENDERS, TOOLS, is_installed
-from programs import START_S_MAX, Program, is_listening
+from harness.programs import START_S_MAX, Program, is_listening
+from installers.telemetry import SENDERS, TOOLS, is_installed
 from support.certificates import Papers
 from support.forked import run_forked
 from support.ports import free_port

@@ -13,8 +13,8 @@ from string import Template
 from typing import Any
 
 import pytest
-from install_telemetry import SENDERS, TOOLS, is_installed
-from programs import START_S_MAX, Program, is_listening
+from harness.programs import START_S_MAX, Program, is_listening
+from installers.telemetry import SENDERS, TOOLS, is_installed
 from support.ports import free_port
 from support.telemetry import Watched
 from support.waiting import wait_until

@@ -15,12 +15,12 @@ from typing import NamedTuple
 
 import httpx
 import pytest
-from install_tls import BUILT
-from pages import ROOT
-from programs import ISOLATED, START_S_MAX, Program
+from harness.pages import ROOT
+from harness.programs import ISOLATED, START_S_MAX, Program
+from harness.tls_recipes import PROOF, RECIPES, Recipe
+from installers.tls import BUILT
 from support.forked import run_forked
 from support.waiting import wait_until
-from tls_recipes import PROOF, RECIPES, Recipe
 
 import ssgovern
 

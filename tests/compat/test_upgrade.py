@@ -21,9 +21,9 @@ from typing import Any
 
 import httpx
 import pytest
-from install_spring import LAST_RELEASE
-from pages import ROOT
-from spring_programs import START_S, needs_spring
+from harness.pages import ROOT
+from harness.spring_programs import START_S, needs_spring
+from installers.spring import LAST_RELEASE
 from support.admissions import unadmitted
 from support.archives import extract
 from support.callees import HttpCallee

@@ -14,9 +14,9 @@ from typing import Any
 
 import httpx
 import pytest
-from install_telemetry import TOOLS, is_installed
-from pages import ROOT
-from programs import Program, is_listening
+from harness.pages import ROOT
+from harness.programs import Program, is_listening
+from installers.telemetry import TOOLS, is_installed
 from support.ports import free_port
 from support.record_stores import RecordStoreContract
 from support.telemetry import CollectorProcess, Watched, now_ms, post_report, report

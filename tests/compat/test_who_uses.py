@@ -14,10 +14,10 @@ from typing import Any
 
 import httpx
 import pytest
-from balancer import balancing
-from install_zookeeper import BUILT
-from pages import INSTALLED
-from programs import HAS_JAVA, ISOLATED, START_S_MAX, Program, is_listening
+from harness.balancer import balancing
+from harness.pages import INSTALLED
+from harness.programs import HAS_JAVA, ISOLATED, START_S_MAX, Program, is_listening
+from installers.zookeeper import BUILT
 from support.clusters import Cluster
 from support.forked import run_forked
 from support.waiting import wait_until

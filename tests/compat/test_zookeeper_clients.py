@@ -13,9 +13,9 @@ from functools import partial
 from pathlib import Path
 
 import pytest
-from install_zookeeper import BUILT
-from pages import INSTALLED
-from programs import ISOLATED, START_S_MAX, Program, is_listening, until_all
+from harness.pages import INSTALLED
+from harness.programs import ISOLATED, START_S_MAX, Program, is_listening, until_all
+from installers.zookeeper import BUILT
 from support.clusters import Cluster, is_whole, until_status
 from support.forked import run_forked
 from support.roles import granted_token, token_with

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import shlex
 
-from install_stock import BUILT
+from installers.stock import BUILT
 
 from company.applications import JAVA
 from company.site import NODES, Part, expect, get

@@ -5,8 +5,8 @@ from __future__ import annotations
 import shlex
 from functools import partial
 
-from install_stock import BUILT
-from install_telemetry import TOOLS
+from installers.stock import BUILT
+from installers.telemetry import TOOLS
 
 from company.site import NODES, PROGRAMS, CompanySite, expect, get
 

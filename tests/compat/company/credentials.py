@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 
-from eight_faults import WAIT_S_MAX
+from faults.eight_faults import WAIT_S_MAX
 from joserfc import jwt
 from joserfc.jwk import ECKey
 

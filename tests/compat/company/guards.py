@@ -7,7 +7,7 @@ import time
 from collections import Counter
 from functools import partial
 
-from stock_guards import assert_limit_acts
+from faults.stock_guards import assert_limit_acts
 
 from company.applications import CALLERS, ORDERS, PORTS, status_of
 from company.site import Part, eventually, expect, get

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from eight_faults import WAIT_S_MAX
+from faults.eight_faults import WAIT_S_MAX
 
 from company.applications import start_spring
 from company.site import HOST, CompanySite, Part, eventually, expect, get

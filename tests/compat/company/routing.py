@@ -8,7 +8,7 @@ from functools import partial
 
 import grpc
 from google.protobuf.wrappers_pb2 import StringValue
-from install_telemetry import TOOLS
+from installers.telemetry import TOOLS
 
 from company.applications import CALLERS, GATEWAY, PORTS
 from company.site import HOST, Part, eventually, expect, get

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from eight_faults import WAIT_S_MAX
+from faults.eight_faults import WAIT_S_MAX
 
 from company.applications import CALLERS
 from company.site import EAST, HOST, NODES, Part, eventually, expect, get

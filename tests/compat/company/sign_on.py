@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 import httpx
-from install_sign_on import KEYCLOAK
+from installers.sign_on import KEYCLOAK
 from playwright.sync_api import Error as BrowserError
 from support.browsers import chromium
 

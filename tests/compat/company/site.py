@@ -21,10 +21,10 @@ from typing import Any
 
 import httpx
 import psutil
-from eight_faults import WAIT_S_MAX
-from pages import INSTALLED
-from programs import Program, rotate_logs
-from stock_watch import fetch, repeat
+from faults.eight_faults import WAIT_S_MAX
+from faults.stock_watch import fetch, repeat
+from harness.pages import INSTALLED
+from harness.programs import Program, rotate_logs
 from support.clusters import Cluster, is_whole
 from support.disks import SmallDisk
 from support.hosts import Hosts

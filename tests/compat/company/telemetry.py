@@ -7,7 +7,7 @@ import time
 from collections import Counter, defaultdict
 from functools import partial
 
-from install_telemetry import TOOLS
+from installers.telemetry import TOOLS
 from support.admissions import unadmitted
 
 from company.applications import PORTS, status_of

@@ -11,8 +11,8 @@ import re
 from collections import Counter
 from typing import Any
 
-from install_seata import BUILT
-from pages import ROOT
+from harness.pages import ROOT
+from installers.seata import BUILT
 from support.databases import Database, crashing_postgresql
 
 from company.site import NODES, PROGRAMS, Part, eventually, expect

@@ -1,6 +1,7 @@
 """Calls without a response count by the SDK's rule, whoever reports them.
 
-The spans in unanswered/ are what real senders emitted; see tests/compat/record_unanswered.py.
+The spans in unanswered/ are what real senders emitted. The script that records them is
+tests/compat/harness/record_unanswered.py.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The form in which an enforcer lists what it obeys. Pure.
 
 Invariant: a field that an enforcer does not list is reported as not enforced. The probes in
-`tests/compat/rule_probes.py` prove the lists with real calls.
+`tests/compat/probes/rule_probes.py` prove the lists with real calls.
 """
 
 from __future__ import annotations

@@ -1,0 +1,1 @@
+"""The eight faults, and the stock applications that go through them."""

@@ -1,0 +1,1 @@
+"""Runs the manual's commands and the programs that several tests share."""

@@ -1,0 +1,1 @@
+"""Each module installs other projects' programs in .compat/: `python -m installers.NAME`."""

@@ -1,0 +1,1 @@
+"""A company that leaves a real Nacos."""

@@ -1,0 +1,1 @@
+"""Proves each field of a traffic rule with each enforcer."""

@@ -1,0 +1,1 @@
+"""Starts other projects' real servers."""
