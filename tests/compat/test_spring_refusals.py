@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import http.client
+import socket
 from collections.abc import Iterator
 
 import httpx
@@ -106,3 +108,31 @@ def test_the_application_answers_refusals(spring: SpringSite, release: str, main
     )
     assert ask(web, "/500").status_code == 500
     assert refusal(web, "/200") == (503, text_of("flaky.breaker#r"))
+
+
+@pytest.mark.parametrize("release", ["boot2", "boot3", "boot4"])
+def test_a_connection_is_read_again_after_a_refusal(spring: SpringSite, release: str) -> None:
+    """Regression: Reactor Netty never read the request after a queued one that was refused.
+
+    Sending two requests together queues the second, as a quick client sometimes does by chance.
+    """
+    settings = "ssgovern.mode=full", "spring.application.name=web"
+    route = route_to_stock(release, service="flaky")
+    web = spring.probe(release, "Edge", *settings, *route).registered()
+    publish(spring, "web.limit", "match: {path: /closed}, rate: 1/d")
+    assert [ask(web, "/closed").status_code for _ in range(2)][-1] == 429
+    request = "GET {} HTTP/1.1\r\nHost: web\r\n\r\n".format
+    with (
+        socket.create_connection(("127.0.0.1", web.port), timeout=60) as connection,
+        connection.makefile("rb") as responses,
+    ):
+
+        def status() -> int:
+            line, headers = responses.readline(), http.client.parse_headers(responses)
+            responses.read(int(headers["content-length"]))
+            return int(line.split()[1])
+
+        connection.sendall((request("/200") + request("/closed")).encode())
+        assert (status(), status()) == (200, 429)
+        connection.sendall(request("/closed").encode())
+        assert status() == 429

@@ -15,6 +15,7 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 import org.springframework.core.env.Environment;
 import org.springframework.web.reactive.HandlerResultHandler;
+import org.springframework.web.server.WebFilter;
 import org.springframework.web.servlet.HandlerExceptionResolver;
 
 /** Adds the hooks of the web server that the application has. */
@@ -124,6 +125,12 @@ public class ServerConfiguration {
         RefusalHandlers handlers,
         FailurePolicy failures) {
       return new WebFluxHook(follower, registrar, settings, environment, handlers, failures);
+    }
+
+    @Bean
+    @ConditionalOnClass(name = "reactor.netty.Connection")
+    WebFilter ssGovernNettyReadResumer() {
+      return new NettyReadResumer();
     }
 
     @Bean
