@@ -152,6 +152,15 @@ def test_the_lane_survives_wrappers(spring: SpringSite, release: str, wrapper: s
 
 
 @both
+def test_a_route_for_a_deleted_balancer_fails(spring: SpringSite, release: str) -> None:
+    """Regression: Spring answered such a route with an empty 200, and called nobody."""
+    route = [each.replace("lb://", "grayLb://") for each in route_to_stock(release)]
+    gateway = spring.probe(release, "Edge", "ssgovern.mode=full", *route).registered()
+    assert get(gateway.port, "/anything")[0] == 503
+    assert "no filter handles grayLb://; write its uri as lb://stock" in gateway.said()
+
+
+@both
 def test_spring_boot_admin_finds_later_services(spring: SpringSite, release: str) -> None:
     """It reaches Actuator on the management port, and forgets an instance that has stopped."""
     admin = spring.probe(release, "Admin", having="admin actuator").registered()

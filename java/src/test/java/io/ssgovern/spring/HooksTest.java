@@ -2,6 +2,7 @@ package io.ssgovern.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
 import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.balancer.Endpoint;
@@ -30,6 +31,7 @@ import org.springframework.http.server.reactive.ServerHttpRequestDecorator;
 import org.springframework.http.server.reactive.ServerHttpResponse;
 import org.springframework.mock.http.server.reactive.MockServerHttpRequest;
 import org.springframework.mock.web.server.MockServerWebExchange;
+import org.springframework.web.server.ResponseStatusException;
 import org.springframework.web.server.ServerWebExchange;
 import org.springframework.web.server.WebFilter;
 import org.springframework.web.server.WebFilterChain;
@@ -121,18 +123,39 @@ class HooksTest {
     assertEquals(Collections.singletonList("gray"), lanes);
   }
 
+  private static void route(ApplicationContext context, String uri, GatewayFilterChain rest) {
+    ServerWebExchange exchange = MockServerWebExchange.from(MockServerHttpRequest.get("/"));
+    Route route = Route.async().id("r").uri(uri).predicate(any -> true).build();
+    exchange.getAttributes().put(ServerWebExchangeUtils.GATEWAY_ROUTE_ATTR, route);
+    context.getBean("ssGovernGatewayHook", GlobalFilter.class).filter(exchange, rest).block();
+  }
+
+  @Test
+  void routeWhoseBalancerWasDeletedFails() {
+    full.run(
+        context -> {
+          route(context, "no://op", sent -> Mono.empty());
+          route(context, "grayLb://orders", sent -> sent.getResponse().setComplete());
+          ResponseStatusException failure =
+              assertThrows(
+                  ResponseStatusException.class,
+                  () -> route(context, "grayLb://orders", sent -> Mono.empty()));
+          assertEquals(
+              "the route r forwards nothing, because no filter handles grayLb://;"
+                  + " write its uri as lb://orders",
+              failure.getReason());
+        });
+  }
+
   @Test
   void routesWithTheirOwnBalancerAreReported() {
     full.run(
         context -> {
           for (String uri : new String[] {"http://fixed", "grayLb://orders"}) {
-            ServerWebExchange exchange = MockServerWebExchange.from(MockServerHttpRequest.get("/"));
-            Route route = Route.async().id("r").uri(uri).predicate(any -> true).build();
-            exchange.getAttributes().put(ServerWebExchangeUtils.GATEWAY_ROUTE_ATTR, route);
-            context
-                .getBean("ssGovernGatewayHook", GlobalFilter.class)
-                .filter(exchange, sent -> Mono.empty())
-                .block();
+            route(
+                context,
+                uri,
+                sent -> Mono.fromRunnable(() -> ServerWebExchangeUtils.setAlreadyRouted(sent)));
           }
           Fixture.waitUntil(() -> node.features().contains("beside:GlobalFilter:orders"));
           assertFalse(node.features().contains("beside:GlobalFilter:fixed"));

@@ -89,6 +89,14 @@ final class ImportedItems {
         .forEach(each -> sources.remove(each.getName()));
   }
 
+  /** Returns the properties of each document in an environment, the strongest first. */
+  static List<Object> propertiesIn(ConfigurableEnvironment environment) {
+    return environment.getPropertySources().stream()
+        .filter(ImportedItems::isDocument)
+        .map(PropertySource::getSource)
+        .collect(Collectors.toList());
+  }
+
   static boolean isDocument(PropertySource<?> source) {
     return source.getName().startsWith(ItemImport.PREFIX) && source.getName().contains(" version ");
   }

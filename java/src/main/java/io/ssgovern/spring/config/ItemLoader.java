@@ -12,6 +12,7 @@ import java.util.Arrays;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.TimeUnit;
@@ -115,13 +116,14 @@ public final class ItemLoader
       loaded = first;
       return;
     }
+    final List<Object> seen = ImportedItems.propertiesIn(environment);
     ImportedItems.removeFrom(environment);
     if (first != null && first.startWarning.isEmpty()) {
       first.poll.sendFarewell();
     }
     fill(environment, isSame && hasRetried ? 0 : retryNs);
     loaded = ImportedItems.of(environment);
-    if (hasTried && loaded != null) {
+    if (hasTried && loaded != null && !seen.equals(ImportedItems.propertiesIn(environment))) {
       loaded.startWarning =
           "environment post-processors have not seen these items, which were loaded again because "
               + (isSame ? "the first attempt failed" : "one has changed the starter's settings")

@@ -52,16 +52,19 @@ final class GatewayHook implements GlobalFilter, Ordered {
     if (handshake != null) {
       handshake.end();
     }
-    Response<ServiceInstance> chosen =
+    Response<ServiceInstance> choice =
         exchange.getAttribute(ServerWebExchangeUtils.GATEWAY_LOADBALANCER_RESPONSE_ATTR);
-    foreign.check(
-        exchange.getAttribute(ServerWebExchangeUtils.GATEWAY_ROUTE_ATTR),
-        chosen == null ? null : chosen.getServer());
-    if (chosen == null || !(chosen.getServer() instanceof Endpoint)) {
-      return chain.filter(exchange);
-    }
-    HttpHeaders headers =
-        Forwarding.headersFor((Endpoint) chosen.getServer(), exchange.getRequest().getHeaders());
+    ServiceInstance chosen = choice == null ? null : choice.getServer();
+    Mono<Void> rest =
+        chosen instanceof Endpoint
+            ? forward(exchange, chain, (Endpoint) chosen)
+            : chain.filter(exchange);
+    return foreign.watch(exchange, chosen, rest);
+  }
+
+  private static Mono<Void> forward(
+      ServerWebExchange exchange, GatewayFilterChain chain, Endpoint chosen) {
+    HttpHeaders headers = Forwarding.headersFor(chosen, exchange.getRequest().getHeaders());
     // With Spring Security on Boot 3.3.5, the headers of a mutated request are read-only.
     ServerHttpRequest request =
         new ServerHttpRequestDecorator(exchange.getRequest()) {

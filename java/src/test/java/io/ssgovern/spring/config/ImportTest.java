@@ -613,6 +613,22 @@ class ImportTest {
   }
 
   @Test
+  void loadingTheSameItemsAgainIsNoReasonToWarn() {
+    publish("a.yaml", "title: first");
+    ItemLoader loader = new ItemLoader(0);
+    SpringApplication application = new SpringApplication();
+    application.setListeners(singleton(loader));
+    prepare("ssgovern:a.yaml");
+    ItemLoader.loadEarly(environment, application);
+    environment
+        .getPropertySources()
+        .addLast(new MapPropertySource("company", Json.object("ssgovern.metadata.tag", "ann")));
+    loader.load(environment);
+    assertEquals("first", environment.getProperty("title"));
+    assertEquals("", ImportedItems.of(environment).startWarning);
+  }
+
+  @Test
   void shortSecretsAreMaskedOnlyAsWords() {
     Secrets secrets = new Secrets();
     Stream.of("7", "hunter", "hunter2", " ").forEach(secrets::add);
