@@ -7,9 +7,12 @@ from collections.abc import Iterator
 
 import click
 
-from manual.tables import plain, table
+from manual.tables import RepeatedRows, Row, plain, table
 from ssgovern.cli.app import app
 from ssgovern.cli.overview import under_headings
+
+_HEADS = ("Option", "Meaning")
+_SHARED = "[shared options](../commands.md#shared-options)"
 
 
 def pages() -> dict[str, str]:
@@ -21,11 +24,11 @@ def pages() -> dict[str, str]:
         rows = []
         for name in names:
             context = _command(root, name)
-            found[f"reference/commands/{name}.md"] = "".join(_sections(context, shared))
+            found[f"reference/commands/{name}.md"] = _page(context, shared)
             summary = plain(context.command.get_short_help_str(200))
             rows.append((f"[`{name}`](commands/{name}.md)", summary))
         listed += f"## {heading}\n\n{table(('Command', 'Purpose'), rows)}"
-    listed += f"## Shared options\n\n{table(('Option', 'Meaning'), shared)}"
+    listed += f"## Shared options\n\n{table(_HEADS, shared)}"
     return found | {"reference/commands.md": f"{listed}## Exit codes\n\n{_exit_codes()}"}
 
 
@@ -40,7 +43,7 @@ def _exit_codes() -> str:
     return _prose("\b\n" + (app.epilog or "").partition("Exit codes:\n")[2])
 
 
-def _options(context: click.Context) -> list[tuple[str, str]]:
+def _options(context: click.Context) -> list[Row]:
     options = (each for each in context.command.params if isinstance(each, click.Option))
     records = (each.get_help_record(context) for each in options if each.name != "help")
     return [(f"`{each[0]}`", plain(each[1])) for each in records if each]
@@ -55,19 +58,50 @@ def _prose(text: str) -> str:
     )
 
 
-def _sections(context: click.Context, shared: list[tuple[str, str]]) -> Iterator[str]:
-    command, words = context.command, context.command_path.split()[1:]
-    yield f"{'#' * len(words)} {' '.join(words)}\n\n"
+def _with_subcommands(context: click.Context) -> Iterator[click.Context]:
+    yield context
+    if isinstance(context.command, click.Group):
+        for name in context.command.list_commands(context):
+            yield from _with_subcommands(_command(context, name))
+
+
+def _name(context: click.Context) -> str:
+    return context.command_path.partition(" ")[2]
+
+
+def _page(top: click.Context, shared: list[Row]) -> str:
+    options = {each: _options(each) for each in _with_subcommands(top)}
+    sharing = [each for each in options if set(shared) <= set(options[each])]
+    for each in sharing:
+        options[each] = [row for row in options[each] if row not in shared]
+    remarks = _remarks_on_sharing(list(options), sharing)
+    if _name(top) == "server":
+        remarks[top] = "Every [setting](../settings.md) is an option too.\n\n"
+        options[top] = [each for each in options[top] if "default: " not in each[1]]
+    repeated = RepeatedRows(options.values(), _HEADS, "Common options")
+    sections = (
+        _description(each) + remarks.get(each, "") + repeated.table_of(rows)
+        for each, rows in options.items()
+    )
+    return "".join(sections) + repeated.section()
+
+
+def _remarks_on_sharing(
+    contexts: list[click.Context], sharing: list[click.Context]
+) -> dict[click.Context, str]:
+    """Say which commands take the shared options: once at the top, if most of a page's do."""
+    commands = [each for each in contexts if not isinstance(each.command, click.Group)]
+    others = [f"`{_name(each)}`" for each in commands if each not in sharing]
+    if len(commands) == 1 or len(others) >= len(sharing):
+        return dict.fromkeys(sharing, f"It takes the {_SHARED}.\n\n")
+    exceptions = f", except {', '.join(others)}" if others else ""
+    return {contexts[0]: f"Its subcommands take the {_SHARED}{exceptions}.\n\n"}
+
+
+def _description(context: click.Context) -> str:
+    command, name = context.command, _name(context)
     usage = " ".join(command.collect_usage_pieces(context))
-    yield f"```text\n{context.command_path} {usage}\n```\n\n"
-    yield _prose(command.help or "") + _prose(command.epilog or "")
-    options = _options(context)
-    if words == ["server"]:
-        yield "Every [setting](../settings.md) is an option too.\n\n"
-        options = [each for each in options if "default: " not in each[1]]
-    elif set(shared) <= set(options):
-        yield "It takes the [shared options](../commands.md#shared-options).\n\n"
-        options = [each for each in options if each not in shared]
-    yield table(("Option", "Meaning"), options)
-    for name in command.list_commands(context) if isinstance(command, click.Group) else ():
-        yield from _sections(_command(context, name), shared)
+    return (
+        f"{'#' * len(name.split())} {name}\n\n```text\n{context.command_path} {usage}\n```\n\n"
+        f"{_prose(command.help or '')}{_prose(command.epilog or '')}"
+    )

@@ -7,7 +7,7 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-from manual.tables import plain, table
+from manual.tables import RepeatedRows, Row, plain, table
 from ssgovern.server.api.http.openapi import openapi_document
 from ssgovern.server.api.http.operation import Operation
 from ssgovern.server.api.http.operations import OPERATIONS
@@ -24,6 +24,10 @@ _TOPICS = {
 """An operation is on the first page whose expression its path contains."""
 _WITH_RESPONSES = ("Registry", "Configuration")
 """Programs without an SDK read these. For other responses, the manual refers to a node's page."""
+_USUAL_STATUSES = {"200", "400", "401", "403", "408", "413", "415", "431", "503", "504", "507"}
+"""The guide explains these once, so an operation names only its other statuses."""
+_BASE_FIELDS_MIN = 8
+"""A body refers to another for the fields that they share, if these are at least so many."""
 
 _Schema = Mapping[str, Any]
 
@@ -39,7 +43,7 @@ def pages() -> dict[str, str]:
     named: set[str] = set()
     for topic, operations in topics.items():
         page = f"http/{topic.lower()}.md"
-        parts = []
+        parts, parameters = [], []
         for operation in operations:
             described = document["paths"][operation.path][operation.method.lower()]
             messages = {"Body": described.get("requestBody")}
@@ -48,15 +52,23 @@ def pages() -> dict[str, str]:
             if "/following/" in operation.path:
                 messages.clear()
             _add_named(messages, schemas, named)
-            parts.append(_section(operation, described, messages))
-        found[f"reference/{page}"] = f"# {topic}\n\n{''.join(parts)}"
-        rows = ((f"[{e.id}]({page}#{e.id.lower()})", plain(e.summary)) for e in operations)
+            parts.append(_description(operation, described, messages))
+            parameters.append(_parameters(described))
+        repeated = RepeatedRows(parameters, ("Parameter", "Type", "Meaning"), "Common parameters")
+        sections = (e + repeated.table_of(rows) for e, rows in zip(parts, parameters, strict=True))
+        found[f"reference/{page}"] = f"# {topic}\n\n{''.join(sections)}{repeated.section()}"
+        rows = ((f"[{e.id}]({page}#{e.id.lower()})", _purpose(e)) for e in operations)
         listed += f"## {topic}\n\n{table(('Operation', 'Purpose'), rows)}"
     bodies = "".join(_bodies({name: each for name, each in schemas.items() if name in named}))
     return found | {
         "reference/http/bodies.md": f"# Bodies\n\n{bodies}",
         "reference/http.md": listed,
     }
+
+
+def _purpose(operation: Operation) -> str:
+    """Return the first sentence of the summary, whose rest is on the operation's page."""
+    return plain(re.split("[.;] ", operation.summary)[0])
 
 
 def _add_named(part: object, schemas: Mapping[str, _Schema], named: set[str]) -> None:
@@ -67,7 +79,7 @@ def _add_named(part: object, schemas: Mapping[str, _Schema], named: set[str]) ->
             _add_named(schemas[name], schemas, named)
 
 
-def _section(operation: Operation, described: _Schema, messages: _Schema) -> str:
+def _description(operation: Operation, described: _Schema, messages: _Schema) -> str:
     rights = filter(None, (operation.action, operation.other_action))
     facts = [f"{plain(operation.summary)}.", f"Right: {' or '.join(f'`{e}`' for e in rights)}."]
     if operation.action_as_owner:
@@ -75,27 +87,45 @@ def _section(operation: Operation, described: _Schema, messages: _Schema) -> str
     for label, message in messages.items():
         if message:
             facts.append(f"{label}: {_type_of(message['content']['application/json']['schema'])}.")
-    facts.append(f"Statuses: {', '.join(sorted(described['responses']))}.")
-    rows = (
-        (f"`{each['name']}`", each["in"], _type_of(each["schema"]), _meaning(each["schema"] | each))
-        for each in described["parameters"]
-        if each["in"] != "path"
-    )
+    if statuses := sorted(described["responses"].keys() - _USUAL_STATUSES):
+        facts.append(f"Special statuses: {', '.join(statuses)}.")
     return (
         f"## {operation.id}\n\n```text\n{operation.method} {operation.path}\n```\n\n"
-        f"{' '.join(facts)}\n\n{table(('Parameter', 'In', 'Type', 'Meaning'), rows)}"
+        f"{' '.join(facts)}\n\n"
     )
+
+
+def _parameters(described: _Schema) -> list[Row]:
+    return [
+        (
+            f"`{each['name']}`",
+            "header" if each["in"] == "header" else _type_of(each["schema"]),
+            _meaning(each["schema"] | each),
+        )
+        for each in described["parameters"]
+        if each["in"] != "path"
+    ]
 
 
 def _bodies(schemas: Mapping[str, _Schema]) -> Iterator[str]:
+    fields = {name: _fields(schema) for name, schema in schemas.items()}
     for name, schema in schemas.items():
         yield f"## {name}\n\n{plain(schema.get('description', ''))}\n\n"
-        required = schema.get("required", ())
-        rows = (
-            (f"`{field}`", _type_of(each) + ", optional" * (field not in required), _meaning(each))
-            for field, each in schema.get("properties", {}).items()
-        )
+        rows = fields[name]
+        bases = [e for e in fields if len(fields[e]) >= _BASE_FIELDS_MIN and {*fields[e]} < {*rows}]
+        if bases:
+            base = max(bases, key=lambda each: len(fields[each]))
+            yield f"It has the fields of [{base}](#{base.lower()}), and these:\n\n"
+            rows = [each for each in rows if each not in fields[base]]
         yield table(("Field", "Type", "Meaning"), rows) or f"{_type_of(schema)}\n\n"
+
+
+def _fields(schema: _Schema) -> list[Row]:
+    required = schema.get("required", ())
+    return [
+        (f"`{name}`", _type_of(each) + ("" if name in required else ", optional"), _meaning(each))
+        for name, each in schema.get("properties", {}).items()
+    ]
 
 
 def _meaning(schema: _Schema) -> str:

@@ -4,26 +4,30 @@ from __future__ import annotations
 
 import json
 
-from manual.tables import plain, table
+from manual.tables import RepeatedRows, Row, plain
 from ssgovern.server.node.config.keys import ConfigKey, config_keys
 
 _DEFAULTS_OF_THE_MACHINE = {"node.name": "The host name"}
+_SECTION = "`SECTION."
+"""Stands for a key's section, so that the keys which all ports have are equal rows."""
 
 
 def pages() -> dict[str, str]:
     """Return the page, with a table for each section of the file."""
-    sections: dict[str, list[ConfigKey]] = {}
+    sections: dict[str, list[Row]] = {}
     for key in config_keys():
-        sections.setdefault(key.name.rpartition(".")[0], []).append(key)
+        sections.setdefault(key.name.rpartition(".")[0], []).append(_row(key))
+    repeated = RepeatedRows(sections.values(), ("Key", "Meaning", "Default"), "Common keys")
     parts = (
-        f"## {name or 'Top level'}\n\n{table(('Key', 'Meaning', 'Default'), map(_row, keys))}"
-        for name, keys in sorted(sections.items())
+        f"## {name or 'Top level'}\n\n{repeated.table_of(rows).replace(_SECTION, f'`{name}.')}"
+        for name, rows in sorted(sections.items())
     )
-    return {"reference/settings.md": "".join(parts)}
+    return {"reference/settings.md": "".join(parts) + repeated.section()}
 
 
-def _row(key: ConfigKey) -> tuple[str, str, str]:
+def _row(key: ConfigKey) -> Row:
+    section, _, name = key.name.rpartition(".")
     meaning = f"{key.description[0].upper()}{key.description[1:]}."
     allowed = f" Allowed: {key.allowed}." if key.kind is not bool else ""
     default = _DEFAULTS_OF_THE_MACHINE.get(key.name, f"`{json.dumps(key.default, default=str)}`")
-    return f"`{key.name}`", plain(meaning + allowed), default
+    return f"{_SECTION if section else '`'}{name}`", plain(meaning + allowed), default

@@ -87,3 +87,13 @@ def test_a_cell_shows_its_text_in_the_repository() -> None:
     row = ("`--by [a|b]`", tables.plain("ttl_ms, _x_, <n> or *|`*`"))
     shown = r"| `--by [a\|b]` | ttl_ms, \_x\_, &lt;n> or \*\|`*` |"
     assert shown in tables.table(("Option", "Meaning"), [row])
+
+
+def test_a_repeated_row_is_explained_once_and_named_where_it_applies() -> None:
+    """A row that only has the same name stays in its own table."""
+    tables = importlib.import_module("manual.tables")
+    usual, special = ("`-w, --wait S`", "Wait."), ("`-w, --wait S`", "Wait for approval.")
+    repeated = tables.RepeatedRows([[usual]] * 3 + [[special]], ("Option", "Use"), "Common options")
+    assert repeated.table_of([usual]) == "[Common options](#common-options): `--wait`.\n\n"
+    assert repeated.table_of([special]) == tables.table(("Option", "Use"), [special])
+    assert repeated.section() == "## Common options\n\n" + tables.table(("Option", "Use"), [usual])
