@@ -339,12 +339,13 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
         ("status-node-on-machine", native_pb2.ClusterNodeStatus(node_id=10_001, machine="m")),
     ):
         cases[name] = node, encode(node)
+    applied = applied_pb2.AwaitAppliedResponse(applied=True)
     for name, part in (
         ("subscribe-features", native_pb2.SubscribeRequest(service=KEY, features="rules=1")),
         ("subscribe-relay", native_pb2.SubscribeRequest(service=KEY, relay=True, relay_for="web")),
         ("hello-relays", native_pb2.HelloResponse(relays=True)),
         ("await-other-nodes", applied_pb2.AwaitAppliedRequest(service=KEY, nodes=[2, 300])),
-        ("applied-other-nodes", applied_pb2.AwaitAppliedResponse(nodes={300: {"applied": True}})),
+        ("applied-other-nodes", applied_pb2.AwaitAppliedResponse(nodes={300: applied})),
         ("register-reach", native_pb2.RegisterRequest(reach=[KEY])),
         ("renew-reach", native_pb2.RenewRequest(reach=[KEY])),
         ("read-shard-optional", native_pb2.ReadShardRequest(optional=["transactions"])),
