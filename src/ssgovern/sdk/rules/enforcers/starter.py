@@ -20,8 +20,6 @@ BLOCKS = "blocks"
 """A program reports this if it has guarded methods, which apply every limit of their name."""
 SPRING_GATEWAY = "spring-gateway"
 """A program reports this if its routes apply the limits that have `at: gateway`."""
-_OPT_IN = Text("If turned on", "须开启")
-_IN_FULL = Text("With `mode=full`", "须有 `mode=full`")
 _OF_CLIENT = "those of its HTTP client hold"
 _OBEYS = {
     "": "name note on until order",
@@ -82,18 +80,7 @@ STARTER = Enforcer(
     "Starter",
     _OBEYS | _OBEYS_IN_FULL,
     (*_GAPS, Gap("loop-lag", "limit.adaptive.loop-lag", "only the latency counts")),
-    {
-        **dict.fromkeys(("call.timeout", "call.attempt-timeout", "call.retry"), _OPT_IN),
-        **{each: _IN_FULL for each in _OBEYS_IN_FULL if each not in _OBEYS},
-        **dict.fromkeys(
-            ("call.balance.spill-at", "call.balance.warmup", "switch.fallback"), _IN_FULL
-        ),
-        "match.ip": Text("For incoming requests", "用于收到的请求"),
-        "call.balance.by": Text(
-            "`weighted-random` or `hash`; any with `mode=full`",
-            "`weighted-random` 或 `hash`；有 `mode=full` 时不限",
-        ),
-    },
+    {"match.ip": Text("For incoming requests", "用于收到的请求")},
 )
 
 
