@@ -904,6 +904,8 @@ REBALANCE_MS = 600_000
 """For this long after a node has become ready, the nodes with more than their share move Nacos's
 clients and polling programs.
 """
+UNUSED_AFTER_MS = 120_000
+"""A node that has none of those clients after this time is missing from their addresses."""
 REBALANCED_PER_S = 50
 """The most clients of one kind that a node moves for balance in a second."""
 OVERLOAD_DELAY_MS = 1_000

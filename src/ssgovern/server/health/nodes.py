@@ -14,7 +14,7 @@ from ssgovern.server.health.backups import check_backups
 from ssgovern.server.health.causes import WITHDRAWALS
 from ssgovern.server.health.findings import Finding, by_node, found, grouped, span
 from ssgovern.server.health.links import check_links, check_packet_loss
-from ssgovern.server.health.polling import check_polling_room
+from ssgovern.server.health.polling import check_polling_room, check_polling_spread
 from ssgovern.wire.pb.health_pb2 import CertificateFacts, NodeFacts, NodeReport
 
 Facts = Mapping[int, NodeFacts]
@@ -59,6 +59,7 @@ def check_nodes(reports: Sequence[NodeReport], live: Sequence[int]) -> Iterator[
         if not report.error:
             yield from _resources(report.node_id, report.facts, is_older=report.is_older)
     yield from check_polling_room(facts)
+    yield from check_polling_spread(facts)
     yield from _secrets(facts)
     yield from _settings(facts)
     yield from check_backups(facts)

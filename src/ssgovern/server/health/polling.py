@@ -1,20 +1,36 @@
-"""Checks that the nodes have room for their polling programs, also after one machine has failed."""
+"""Checks that polling programs use all nodes, and have room even after a machine has failed."""
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping
 
+from ssgovern import limits
 from ssgovern.server.health.findings import Finding, by_node, found
 from ssgovern.wire.pb.health_pb2 import NodeFacts
 
 _FULL_SHARE = 0.8
 """Below the eight ninths that one token can use."""
+_PROGRAMS_PER_NODE_MIN = 20
+"""With fewer on average, a node may have none by chance."""
 _BOUNDS = {
     "setting": "limits.polling_programs_max",
     "connections": "limits.connections_max",
     "descriptors": "LimitNOFILE= (`ulimit -Hn`)",
 }
+
+
+def check_polling_spread(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
+    """Report the nodes that no program of a large fleet uses."""
+    programs = {n: each.polling.programs for n, each in facts.items() if each.polling.programs_max}
+    unused = [
+        node
+        for node, count in programs.items()
+        if not count and facts[node].status.uptime_ms >= limits.UNUSED_AFTER_MS
+    ]
+    if unused and sum(programs.values()) >= _PROGRAMS_PER_NODE_MIN * len(programs):
+        detail = by_node({node: str(count) for node, count in programs.items()})
+        yield found("polling-spread", "advice", unused, detail)
 
 
 def check_polling_room(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:

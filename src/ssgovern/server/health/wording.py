@@ -427,6 +427,15 @@ WORDING = {
         ),
         _MORE_POLLING_ROOM,
     ),
+    "polling-spread": (
+        Text("no Spring starter uses {nodes}", "没有 Spring starter 使用节点 {ids}"),
+        Text(
+            "add each node's HTTP address to the applications' ssgovern.server, or to the name or"
+            " load balancer in that setting. Applications then spread as they restart.",
+            "请把每个节点的 HTTP 地址加入应用的 ssgovern.server，或加入该设置所用的域名或负载均衡。"
+            "应用重启后就会分散到各个节点。",
+        ),
+    ),
     "file-rejected": (
         Text(
             "{nodes} cannot use the changed file of {key}", "节点 {ids} 无法使用已更改的 {key} 文件"

@@ -2,7 +2,7 @@
 
 import pytest
 
-from ssgovern.server.health.polling import check_polling_room
+from ssgovern.server.health.polling import check_polling_room, check_polling_spread
 from ssgovern.wire.pb.health_pb2 import NodeFacts, PollingFacts
 
 
@@ -36,3 +36,17 @@ def test_the_remedy_names_open_files_if_they_are_the_lowest_bound() -> None:
 
 def test_nodes_of_earlier_releases_report_nothing() -> None:
     assert list(check_polling_room({1: NodeFacts(), 2: NodeFacts()})) == []
+
+
+@pytest.mark.parametrize(
+    ("programs", "uptime_ms", "unused"),
+    [(500, 600_000, [(3,)]), (500, 30_000, []), (10, 600_000, [])],
+)
+def test_a_node_that_a_fleet_does_not_use_is_named(
+    programs: int, uptime_ms: int, unused: list[tuple[int]]
+) -> None:
+    """Regression: an added node was in no application's addresses, and `doctor` said nothing."""
+    facts = {1: _node(programs), 2: _node(programs), 3: _node(0), 4: NodeFacts()}
+    for each in facts.values():
+        each.status.uptime_ms = uptime_ms
+    assert [each.nodes for each in check_polling_spread(facts)] == unused

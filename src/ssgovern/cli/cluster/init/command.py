@@ -482,6 +482,9 @@ Then check the cluster:
 """)
     if add:
         click.echo(f"The secrets are those in {operator}; update them there after a rotation.")
+        if new:
+            click.echo("Give each new node the same receivers.toml as the others.")
+            click.echo("Add its address to the settings of Spring starters and Nacos clients too.")
         return
     console = Address(host, new[0].address.port + 1)
     click.echo(f"Console: https://{console}, user admin, password in {operator}/admin.password")

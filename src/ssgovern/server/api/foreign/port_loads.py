@@ -39,6 +39,8 @@ _TOLERATED_SHARE = 1.1
 
 def surplus(protocol: str, own: PortLoad, others: Sequence[PortLoad]) -> int:
     """Return how many connections a node should move for balance. `others` are the ready nodes."""
+    # Clients that lack a node's address would be passed back and forth among the other nodes.
+    others = [e for e in others if e.connections[protocol] or e.ready_ms < limits.UNUSED_AFTER_MS]
     loads = [own, *others]
     if not own.ready_ms or any(each.is_overloaded for each in loads):
         return 0

@@ -140,12 +140,14 @@ def test_an_unready_process_listens_only_while_no_sibling_is_ready() -> None:
         (1000, 900, {"ready_ms": 1}, 0),
         (30, 0, {"ready_ms": 1}, 0),
         (1000, 0, {"ready_ms": 1, "is_overloaded": True}, 0),
-        (1000, 0, {"ready_ms": 3_600_000}, 0),
+        (1000, 1, {"ready_ms": 3_600_000}, 0),
+        (1000, 0, {"ready_ms": 180_000}, 0),
+        (1000, 200, {"ready_ms": 180_000}, 400),
     ],
 )
 def test_only_a_clear_surplus_moves_after_a_return(
     mine: int, theirs: int, state: dict[str, int], moved: int
 ) -> None:
-    """Small differences, overload and old imbalances move no client."""
+    """Small differences, overload, old imbalances and a node that no client finds move nothing."""
     own = PortLoad(ready_ms=3_600_000, connections={"nacos": mine})
     assert surplus("nacos", own, [PortLoad(connections={"nacos": theirs}, **state)]) == moved
