@@ -25,7 +25,7 @@ def rendered(run: tables.StoredRun) -> dict[Path, str]:
     """Return the text that each document should have. Raises MissingFigureError."""
     groups = PLAN["group"]
     steps = tables.steps_of(run)
-    growth = steps["growth"] | steps["own-growth"] | steps.get("starter-growth", {})
+    growth = steps["growth"] | steps["own-growth"] | steps["starter-growth"]
     lines = {
         "README.md": tables.readme_table(groups, run, "en"),
         "README.zh-CN.md": tables.readme_table(groups, run, "zh"),

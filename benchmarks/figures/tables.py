@@ -61,9 +61,8 @@ _ORIGIN = {
 }
 _OTHER = {
     "en": "The steps {names} are from another run, of commit {commit} on {date}. Its machine was"
-    " {machine}. Do not compare their absolute figures with those of other steps.",
-    "zh": "步骤 {names} 来自 {date} 对提交 {commit} 的另一次运行。那次的机器为 {machine}。"
-    "不要把它们的绝对数字与其他步骤相比。",
+    " {machine}.",
+    "zh": "步骤 {names} 来自 {date} 对提交 {commit} 的另一次运行。那次的机器为 {machine}。",
 }
 _UNMEASURED = {
     "en": "The steps {names} have not been measured yet, so their rows are missing.",
