@@ -159,7 +159,7 @@ spec:
             - --advertise=$(POD_NAME).ss-govern-collector.$(POD_NAMESPACE).svc
             - --dir=/var/lib/ss-govern/telemetry
             - --token-file=/etc/ss-govern/token
-          image: "ss-govern:0.9.0.dev0"
+          image: "ss-govern:0.9.0"
           resources:
             requests:
               cpu: 500m
@@ -213,7 +213,7 @@ metadata:
   name: ss-govern
   labels: {app.kubernetes.io/name: ss-govern}
   # Shows the next `helm upgrade` whether it would restart the pods.
-  annotations: {checksum/pod: "08d3d6095c2bf017a5d17c951c252aa711ffcdd2c54e32db4726dc6fbf5954fb"}
+  annotations: {checksum/pod: "4859959c38c80b19d105ef8cbe2fa72bd076b2cca32ff6deb2fcd365c4d597a2"}
 spec:
   serviceName: ss-govern-nodes
   # No `replicas`: `kubectl apply` would reset the count, and delete pods that are still members.
@@ -263,7 +263,7 @@ spec:
       containers:
         - name: node
           args: [kubernetes, server, $(POD_HOST), --zone=$(POD_ZONE)]
-          image: "ss-govern:0.9.0.dev0"
+          image: "ss-govern:0.9.0"
           resources:
             requests:
               cpu: "1"
