@@ -1,4 +1,4 @@
-"""The steps of the upgrade guide, on a serving cluster of 0.4.1.dev0, 0.6.0 and 0.7.0."""
+"""The steps of the upgrade guide, on a serving cluster of 0.4.1.dev0 and of 0.6.0 to 0.8.0."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ import httpx
 import pytest
 from harness.pages import ROOT
 from harness.spring_programs import START_S, needs_spring
-from installers.spring import LAST_RELEASE
+from installers.spring import ARCHIVES, BUILT
 from support.admissions import unadmitted
 from support.archives import extract
 from support.callees import HttpCallee
@@ -249,10 +249,10 @@ def test_a_serving_system_upgrades_without_a_loss(system: System) -> None:
 
 
 class Shop:
-    """A secured system of 0.7.0. A request passes Envoy, Python, Spring and Python again."""
+    """An older secured system. A request passes Envoy, Python, Spring and Python again."""
 
-    def __init__(self, system: System) -> None:
-        self.system, self.port = system, free_port()
+    def __init__(self, system: System, version: str) -> None:
+        self.system, self.version, self.port = system, version, free_port()
         self.started_s: list[float] = []
         """When each JVM has registered."""
         made = json.loads(system.run("access init --cluster --json"))
@@ -297,15 +297,19 @@ class Shop:
             ",".join(f"127.0.0.1:{each}" for each in ports.values())
             for ports in (self._http, system.nacos)
         )
+        # The example of 0.7.0 has Nacos's client beside the starter.
+        with_nacos = (
+            *(f"-Dnacos.remote.client.rpc.tls.{each}" for each in tls),
+            *(f"-Dspring.cloud.nacos.server-addr={nacos}", "-Dssgovern.auto-setup=false"),
+        )
         cart = system.start(
             f"cart-{name}",
             *("java", "-XX:TieredStopAtLevel=1", f"-Duser.home={system.root / name}"),
-            *(f"-Dnacos.remote.client.rpc.tls.{each}" for each in tls),
-            *("-jar", str(LAST_RELEASE / "examples/spring/target/cart.jar")),
-            *(f"--server.port={free_port()}", f"--spring.cloud.nacos.server-addr={nacos}"),
-            *(f"--ssgovern.server={http}", f"--ssgovern.tls-ca={self._ca}"),
-            # The example turns these on, and a retry would hide a failed call.
-            *("--ssgovern.auto-setup=false", "--ssgovern.timeouts-and-retries=false"),
+            *(with_nacos if self.version == "0.7.0" else ()),
+            *("-jar", str(BUILT / self.version / "examples/spring/target/cart.jar")),
+            *(f"--server.port={free_port()}", f"--ssgovern.server={http}"),
+            # A retry would hide a failed call.
+            *(f"--ssgovern.tls-ca={self._ca}", "--ssgovern.timeouts-and-retries=false"),
             SS_GOVERN_TOKEN=token,
             spas_accessKey=token,
             spas_secretKey="unused",
@@ -354,7 +358,7 @@ async def _upgrade_nodes_with_kills(shop: Shop) -> None:
             await load.more(50)
             if how == signal.SIGKILL:
                 versions = await asyncio.to_thread(shop.system.versions)
-                assert versions >= {"0.7.0", ssgovern.__version__}
+                assert versions >= {shop.version, ssgovern.__version__}
                 await asyncio.to_thread(shop.follows, f"without-{number}")
             nodes[number].start()
             await until_status(registry, has_rejoined(number, before), 120)
@@ -371,10 +375,12 @@ async def _upgrade_nodes_with_kills(shop: Shop) -> None:
 
 @needs_spring
 @pytest.mark.timeout(1200)
-def test_a_secured_system_upgrades_while_nodes_are_killed(tmp_path: Path) -> None:
-    """No request or write is lost, and programs of 0.7.0 follow changes, start and drain."""
+@pytest.mark.parametrize("version", ARCHIVES)
+def test_a_secured_system_upgrades_while_nodes_are_killed(tmp_path: Path, version: str) -> None:
+    """No request or write is lost, and the old programs follow changes, start and drain."""
     with ExitStack() as stack:
-        shop = Shop(system := System(tmp_path, stack, "8"))
+        system = System(tmp_path, stack, ARCHIVES[version].parent.name)
+        shop = Shop(system, version)
         asyncio.run(shop.publish("before"))
         system.run("rules apply -", "{kind: entry, service: gateway, rules: [{forward: stock}]}")
         programs = shop.start_programs("early")

@@ -11,7 +11,6 @@ from harness.pages import INSTALLED
 
 ROOT, BUILT = Path(__file__).parents[3], INSTALLED / "spring"
 JAVA_8 = INSTALLED / "java8/bin/java"
-LAST_RELEASE = BUILT / "0.7.0"
 ARCHIVES = {
     "0.7.0": ROOT / "tests/formats/8/source.tar.xz",
     "0.8.0": ROOT / "tests/formats/9-0.8.0/source.tar.xz",
@@ -47,11 +46,6 @@ def install_release(version: str) -> Path:
     return folder
 
 
-def build_last_release() -> None:
-    """Build the example of 0.7.0 with its own starter, for the test of an upgrade."""
-    _maven(install_release("0.7.0") / "examples/spring", "package")
-
-
 def main() -> None:
     if not (shutil.which("mvn") and shutil.which("javac")):
         print("==> compat: leaving out the Spring starter: mvn or javac not found")
@@ -62,8 +56,8 @@ def main() -> None:
     _maven(ROOT / "java", "test-compile")
     _maven(ROOT / "java", *STARTER_ON_BOOT_2, "-Dtest=InputTest", "surefire:test")
     _maven(_copy(ROOT / "examples/spring", "example"), "package")
-    build_last_release()
-    _maven(install_release("0.8.0") / "examples/spring", "package")
+    for version in ARCHIVES:
+        _maven(install_release(version) / "examples/spring", "package")
     starter = re.findall("<version>(.+)</version>", (ROOT / "java/pom.xml").read_text())[0]
     for name, properties in RELEASES.items():
         versions = [f"-D{each}" for each in (*properties.split(), f"starter={starter}")]
