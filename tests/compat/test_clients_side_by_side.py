@@ -161,7 +161,10 @@ def test_the_gateway_page_reaches_its_service(floor: Floor) -> None:
     try:
         wait_until(lambda: "<project" in floor.terminals.run(request).stdout, service.log.read_text)
     finally:
-        # `ss-govern run` stops its program only if it is not killed itself.
+        # `ss-govern run` stops its program only if it is not killed itself. A second Ctrl-C ends
+        # its pause for the gateway's cache.
+        service.interrupt()
+        wait_until(lambda: "serves 70 s more" in service.log.read_text(), service.log.read_text)
         service.interrupt()
         wait_until(lambda: not service.is_running)
 
