@@ -132,6 +132,7 @@ def test_each_step_holds_for_feign_and_dubbo_and_a_stop_loses_no_call(company: C
     company.until("v3 will get no calls")
     company.check("v3", 0, company.all)
 
+    company.until("the instances of v3 can be stopped")
     company.run("rollout admit stock v3")
     with ExitStack() as stack:
         for kind, library in company.all:
