@@ -8,6 +8,7 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 
 import grpc
 import pytest
@@ -17,6 +18,7 @@ from installers.telemetry import SENDERS, TOOLS, is_installed
 from support.ports import free_port
 from support.proxies import Command, Site, running_site
 from support.tutorials import blocks
+from support.waiting import wait_until
 
 pytestmark = [
     pytest.mark.timeout(900),
@@ -111,6 +113,9 @@ def test_go_keeps_the_lane_with_the_interceptors(
     with orders(site, "--xds", site.path / "orders") as port:
         assert replies(port, "book", "gray") == {in_lane}
         assert replies(port, "book") == {_BASE}
+        # The program confirms a rule a moment after its calls have begun to follow it.
+        status = partial(site.run, "rules followers stock")
+        wait_until(lambda: "has not confirmed" not in status(), status)
         for command in ("followers stock", "explain --from orders --to stock --lane gray"):
             said = site.run(f"rules {command}")
             assert "which ss-govern cannot see" in said, said
