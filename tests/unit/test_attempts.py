@@ -87,6 +87,8 @@ def test_a_run_resumes_and_a_mended_failure_needs_its_cause(tmp_path: Path) -> N
         ("tests/compat/test_dns.py", "dns"),
         ("tests/unit/test_attempts.py", ""),
         ("CHANGELOG.md", ""),
+        ("docs/en/reference/maturity.md", ""),
+        ("docs/en/migrate/consul.md", "dns consul upgrade"),
     ],
 )
 def test_a_change_touches_every_area_unless_it_is_confined(changed: str, touched: str) -> None:
