@@ -212,7 +212,9 @@ def _calls(port: int, path: str) -> Iterator[None]:
 def test_running_requests_finish_before_any_library_stops(shop: Shop) -> None:
     """They outlast Dubbo's own wait, and then use Dubbo, Feign and Seata. No new call is lost."""
     limits = "dubbo.service.shutdown.wait=500", "spring.lifecycle.timeout-per-shutdown-phase=5m"
-    leaving = shop.start("leaving", *limits).registered()
+    # Dubbo's consumer cancels a call 10 s after its provider has left, and this test holds a call
+    # through the whole pause. test_mixed_clients.py stops an instance with the default pause.
+    leaving = shop.start("leaving", *limits, "ssgovern.drain-pause=1s").registered()
 
     def call(port: int, path: str) -> str:
         return httpx.get(f"http://127.0.0.1:{port}{path}", trust_env=False, timeout=600).text
