@@ -300,7 +300,9 @@ class Shop:
         # The example of 0.7.0 has Nacos's client beside the starter.
         with_nacos = (
             *(f"-Dnacos.remote.client.rpc.tls.{each}" for each in tls),
-            *(f"-Dspring.cloud.nacos.server-addr={nacos}", "-Dssgovern.auto-setup=false"),
+            f"-Dspring.cloud.nacos.server-addr={nacos}",
+            # A retry would hide a failed call. The mode `full` of 0.8.0 cannot turn retries off.
+            *("-Dssgovern.auto-setup=false", "-Dssgovern.timeouts-and-retries=false"),
         )
         cart = system.start(
             f"cart-{name}",
@@ -308,8 +310,7 @@ class Shop:
             *(with_nacos if self.version == "0.7.0" else ()),
             *("-jar", str(BUILT / self.version / "examples/spring/target/cart.jar")),
             *(f"--server.port={free_port()}", f"--ssgovern.server={http}"),
-            # A retry would hide a failed call.
-            *(f"--ssgovern.tls-ca={self._ca}", "--ssgovern.timeouts-and-retries=false"),
+            f"--ssgovern.tls-ca={self._ca}",
             SS_GOVERN_TOKEN=token,
             spas_accessKey=token,
             spas_secretKey="unused",
