@@ -83,6 +83,8 @@ def can_touch(changed: str, test_file: str) -> bool:
     """Whether a change to a file may alter the result of a test of `make compat`."""
     if _UNTESTED.match(changed):
         return changed == test_file
+    if changed.startswith("benchmarks/company/starter_"):
+        return test_file.endswith("test_spring_models.py")
     if other := re.match(r"tests/.*/(test_\w+)\.py", changed):
         source = path.read_text("utf-8") if (path := ROOT / test_file).exists() else ""
         return changed == test_file or f"from {other[1]} import" in source

@@ -28,13 +28,13 @@ _FEATURES = (
     "call",
     "full",
     "lane",
-    "marked",
     "retries",
     "route",
     "serves-http",
     "switch",
     "timeouts",
 )
+"""What the starter of 0.8.0 says that it obeys."""
 
 
 class Application:
@@ -44,7 +44,9 @@ class Application:
     since that part last failed.
     """
 
-    def __init__(self, fleet: Fleet, program: CompanyProgram) -> None:
+    def __init__(
+        self, fleet: Fleet, program: CompanyProgram, newer_features: tuple[str, ...] = ()
+    ) -> None:
         self.id = str(uuid.uuid4())
         self.lease = f"ssl_{secrets.token_urlsafe(16)}"
         self.is_registered = False
@@ -55,7 +57,8 @@ class Application:
         self._name = f"{self._service} (Spring, 1@{self._machine})"
         self._instances = f"services/default/{self._service}/instances/"
         self._path = f"{self._instances}{program.host}%3A{PORT}"
-        self._features = list(_FEATURES)
+        self._obeyed = (*_FEATURES, *newer_features)
+        self._features = sorted(self._obeyed)
         self._tags = dict.fromkeys([self._service, *(each.name for each in program.callees)], "")
         self._healthy: dict[str, set[str]] = {each.name: set() for each in program.callees}
         self._items = dict.fromkeys(program.items, ("", 0))
@@ -161,7 +164,7 @@ class Application:
 
     def add_own_address(self) -> None:
         """Name the instance among the features, as the starter does just before it registers."""
-        self._features = sorted([*_FEATURES, f"serves:{self._program.host}:{PORT}"])
+        self._features = sorted([*self._obeyed, f"serves:{self._program.host}:{PORT}"])
 
     async def register(self, nodes: NodeRequests) -> None:
         """Register, and insist until a node has answered."""

@@ -42,9 +42,11 @@ def _pause_s(failures: int, pause_s_max: float = _PAUSE_S_MAX) -> float:
 class _Starter:
     """What both versions do. A newer poll supersedes the open one, whose answer is then ignored."""
 
+    _NEWER_FEATURES: tuple[str, ...] = ()
+
     def __init__(self, fleet: Fleet, program: CompanyProgram, tasks: asyncio.TaskGroup) -> None:
         self._fleet, self._program, self._tasks = fleet, program, tasks
-        self._application = Application(fleet, program)
+        self._application = Application(fleet, program, self._NEWER_FEATURES)
         self._pool = ConnectionPool(fleet, program)
         self._polls = 0
         """The number of the newest loop of polls. An older loop ends with its open request."""
@@ -115,6 +117,8 @@ class _ReleasedStarter(_Starter):
 
 class _CurrentStarter(_Starter):
     """One open `pollAll`, and renewals by the lease's own route while that poll fails."""
+
+    _NEWER_FEATURES = ("marked",)
 
     def __init__(self, fleet: Fleet, program: CompanyProgram, tasks: asyncio.TaskGroup) -> None:
         super().__init__(fleet, program, tasks)
