@@ -56,6 +56,11 @@ _UNTESTED = re.compile(
     r"|(ARCHITECTURE|CHANGELOG|CONTRIBUTING|GLOSSARY|SECURITY)\.md"
 )
 """The files that no test of `make compat` reads."""
+_ONE_READER = {
+    "benchmarks/company/starter_": "tests/compat/test_spring_models.py",
+    "java/src/test/": "tests/compat/test_spring_systems.py",
+}
+"""The files that only one file of tests runs."""
 _CONFINED = {
     "src/ssgovern/protocols/consul/": "consul bridges",
     "src/ssgovern/protocols/dns/": "dns consul",
@@ -83,8 +88,9 @@ def can_touch(changed: str, test_file: str) -> bool:
     """Whether a change to a file may alter the result of a test of `make compat`."""
     if _UNTESTED.match(changed):
         return changed == test_file
-    if changed.startswith("benchmarks/company/starter_"):
-        return test_file.endswith("test_spring_models.py")
+    for start, reader in _ONE_READER.items():
+        if changed.startswith(start):
+            return test_file == reader
     if other := re.match(r"tests/.*/(test_\w+)\.py", changed):
         source = path.read_text("utf-8") if (path := ROOT / test_file).exists() else ""
         return changed == test_file or f"from {other[1]} import" in source

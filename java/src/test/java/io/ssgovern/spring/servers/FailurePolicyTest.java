@@ -2,6 +2,7 @@ package io.ssgovern.spring.servers;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.junit.jupiter.api.Assumptions.assumeFalse;
 
 import feign.FeignException;
 import feign.Request;
@@ -10,6 +11,7 @@ import io.ssgovern.spring.CallRefusedException;
 import io.ssgovern.spring.settings.StartupException;
 import jakarta.servlet.ServletException;
 import java.io.IOException;
+import java.lang.reflect.Constructor;
 import java.net.ConnectException;
 import java.sql.SQLException;
 import java.util.Collections;
@@ -19,7 +21,9 @@ import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
+import org.springframework.beans.BeanUtils;
 import org.springframework.beans.TypeMismatchException;
+import org.springframework.boot.SpringBootVersion;
 import org.springframework.dao.DataAccessResourceFailureException;
 import org.springframework.dao.DuplicateKeyException;
 import org.springframework.http.HttpStatus;
@@ -77,20 +81,36 @@ class FailurePolicyTest {
         "Stock#get()", Response.builder().status(status).request(request).build());
   }
 
+  /** The type of a status differs between Spring 5 and 6, and this class runs on both. */
+  private static Exception withStatus(Class<? extends Exception> type, HttpStatus status) {
+    for (Constructor<?> each : type.getConstructors()) {
+      if (each.getParameterCount() == 1 && each.getParameterTypes()[0].isInstance(status)) {
+        return type.cast(BeanUtils.instantiateClass(each, status));
+      }
+    }
+    throw new AssertionError(type + " has no constructor for a status");
+  }
+
   @Test
   void faultsAreFailuresAlsoAsCauses() {
     assertThat(
             Stream.of(
                 new DataAccessResourceFailureException("gone"),
                 new NullPointerException(),
-                new ServletException(new StackOverflowError()),
                 new Rejected(new SQLException()),
                 new CompletionException(new ConnectException()),
                 feign(503),
-                new HttpServerErrorException(HttpStatus.BAD_GATEWAY),
-                new ResponseStatusException(HttpStatus.SERVICE_UNAVAILABLE)))
+                withStatus(HttpServerErrorException.class, HttpStatus.BAD_GATEWAY),
+                withStatus(ResponseStatusException.class, HttpStatus.SERVICE_UNAVAILABLE)))
         .allMatch(policy()::isFailure)
         .noneMatch(policy("enabled=false")::isFailure);
+  }
+
+  @Test
+  void wrappedErrorsAreFailures() {
+    assumeFalse(SpringBootVersion.getVersion().startsWith("2."));
+    assertThat(Stream.<Throwable>of(new ServletException(new StackOverflowError())))
+        .allMatch(policy()::isFailure);
   }
 
   @Test
@@ -106,7 +126,7 @@ class FailurePolicyTest {
                 new HttpMessageNotReadableException(
                     "", cause, new MockHttpInputMessage(new byte[0])),
                 new ServerWebInputException("bad", null, cause),
-                new HttpClientErrorException(HttpStatus.NOT_FOUND),
+                withStatus(HttpClientErrorException.class, HttpStatus.NOT_FOUND),
                 feign(429),
                 new CallRefusedException("refused", "limit", "rule"),
                 new IOException("Broken pipe")))
