@@ -159,7 +159,7 @@ spec:
             - --advertise=$(POD_NAME).ss-govern-collector.$(POD_NAMESPACE).svc
             - --dir=/var/lib/ss-govern/telemetry
             - --token-file=/etc/ss-govern/token
-          image: "ss-govern:0.9.0"
+          image: "ss-govern:0.10.0.dev0"
           resources:
             requests:
               cpu: 500m
@@ -263,7 +263,7 @@ spec:
       containers:
         - name: node
           args: [kubernetes, server, $(POD_HOST), --zone=$(POD_ZONE)]
-          image: "ss-govern:0.9.0"
+          image: "ss-govern:0.10.0.dev0"
           resources:
             requests:
               cpu: "1"

@@ -26,7 +26,7 @@
     <dependency>
       <groupId>io.ssgovern</groupId>
       <artifactId>ss-govern-spring-boot-starter</artifactId>
-      <version>0.9.0</version>
+      <version>0.10.0-SNAPSHOT</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
