@@ -18,7 +18,7 @@ def request_to(capability: str, operation: str, request: Message) -> native_pb2.
 
 
 def report_request(
-    key: ServiceKey, instance_id: str, check_id: str, state: int, output: str
+    key: ServiceKey, instance_id: str, check_id: str, state: int, output: str, via_node: int = 0
 ) -> native_pb2.CapabilityRequest:
     """Return the request that reports a TTL check. Its response is an `Instance`."""
     report = native_pb2.ReportCheckRequest(
@@ -27,5 +27,6 @@ def report_request(
         check_id=check_id,
         state=model_pb2.CheckState.Name(state),
         output=bounded_output(output),
+        via_node=via_node,
     )
     return request_to("checks", "report", report)

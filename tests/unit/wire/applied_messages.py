@@ -57,6 +57,8 @@ PARTS: dict[str, Message] = {
     "applied-rejected": applied_pb2.AppliedService(
         service=KEY, version=3, rejection="no", rejected_revision=300
     ),
+    "await-sought": applied_pb2.AwaitAppliedRequest(service=KEY, sought=[1, 300], found=[2]),
+    "applied-absent": applied_pb2.AwaitAppliedResponse(doubts=["full"], absent=[1], found=[300]),
     "applied-warning": applied_pb2.AppliedService(service=KEY, version=3, warning="odd"),
     "subscriber-warning": applied_pb2.ServiceSubscriber(version=3, warning="odd"),
     "applied-introduction": applied_pb2.Applied(client_name="web (Python)", roles="as:1f"),

@@ -6,7 +6,7 @@ from cluster_messages import ID, KEY
 from google.protobuf.message import Message
 
 from ssgovern.wire.codec import encode
-from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
+from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, peer_pb2
 
 CHECK = model_pb2.Check(
     id="web",
@@ -51,6 +51,23 @@ PARTS: dict[str, Message] = {
         failing=True,
     ),
     "check-redirected": model_pb2.Check(id="web", follow_redirects=True),
+    "checks-report-via-node": native_pb2.ReportCheckRequest(via_node=300),
+    "renew-via-node": native_pb2.RenewRequest(via_node=300, is_of_connections=True),
+    "port-load-clients-wanted": peer_pb2.PortLoad(clients_wanted=300),
+    "port-load-clients": peer_pb2.PortLoad(
+        clients=[
+            peer_pb2.ClientSilence(
+                host="10.0.0.1",
+                program="8080",
+                zone="z1",
+                protocol="nacos (lease)",
+                node=300,
+                silent_ms=7_000,
+                late_after_ms=6_100,
+                ttl_ms=15_000,
+            )
+        ]
+    ),
     "checks-report": native_pb2.ReportCheckRequest(
         service=KEY,
         instance_id="a",

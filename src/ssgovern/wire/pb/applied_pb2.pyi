@@ -102,21 +102,25 @@ class ServiceSubscriber(_message.Message):
     def __init__(self, session_id: _Optional[bytes] = ..., client_name: _Optional[str] = ..., address: _Optional[str] = ..., says: _Optional[bool] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., behind_ms: _Optional[int] = ..., disconnected: _Optional[bool] = ..., version: _Optional[int] = ..., rejection: _Optional[str] = ..., features: _Optional[str] = ..., warning: _Optional[str] = ..., roles: _Optional[str] = ..., port: _Optional[str] = ..., stated_address: _Optional[str] = ..., instance_id: _Optional[str] = ...) -> None: ...
 
 class AwaitAppliedRequest(_message.Message):
-    __slots__ = ("service", "epoch", "revision", "timeout_ms", "nodes")
+    __slots__ = ("service", "epoch", "revision", "timeout_ms", "nodes", "sought", "found")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
+    SOUGHT_FIELD_NUMBER: _ClassVar[int]
+    FOUND_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     epoch: int
     revision: int
     timeout_ms: int
     nodes: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., nodes: _Optional[_Iterable[int]] = ...) -> None: ...
+    sought: _containers.RepeatedScalarFieldContainer[int]
+    found: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., epoch: _Optional[int] = ..., revision: _Optional[int] = ..., timeout_ms: _Optional[int] = ..., nodes: _Optional[_Iterable[int]] = ..., sought: _Optional[_Iterable[int]] = ..., found: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class AwaitAppliedResponse(_message.Message):
-    __slots__ = ("applied", "lacking", "lacking_total", "silent", "silent_total", "subscribers_total", "node_lacks", "rejected", "rejected_total", "unconfirmed_ports", "nodes")
+    __slots__ = ("applied", "lacking", "lacking_total", "silent", "silent_total", "subscribers_total", "node_lacks", "rejected", "rejected_total", "unconfirmed_ports", "nodes", "doubts", "absent", "found")
     class NodesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -135,6 +139,9 @@ class AwaitAppliedResponse(_message.Message):
     REJECTED_TOTAL_FIELD_NUMBER: _ClassVar[int]
     UNCONFIRMED_PORTS_FIELD_NUMBER: _ClassVar[int]
     NODES_FIELD_NUMBER: _ClassVar[int]
+    DOUBTS_FIELD_NUMBER: _ClassVar[int]
+    ABSENT_FIELD_NUMBER: _ClassVar[int]
+    FOUND_FIELD_NUMBER: _ClassVar[int]
     applied: bool
     lacking: _containers.RepeatedCompositeFieldContainer[ServiceSubscriber]
     lacking_total: int
@@ -146,4 +153,7 @@ class AwaitAppliedResponse(_message.Message):
     rejected_total: int
     unconfirmed_ports: _containers.RepeatedScalarFieldContainer[str]
     nodes: _containers.MessageMap[int, AwaitAppliedResponse]
-    def __init__(self, applied: _Optional[bool] = ..., lacking: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., lacking_total: _Optional[int] = ..., silent: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., silent_total: _Optional[int] = ..., subscribers_total: _Optional[int] = ..., node_lacks: _Optional[bool] = ..., rejected: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., rejected_total: _Optional[int] = ..., unconfirmed_ports: _Optional[_Iterable[str]] = ..., nodes: _Optional[_Mapping[int, AwaitAppliedResponse]] = ...) -> None: ...
+    doubts: _containers.RepeatedScalarFieldContainer[str]
+    absent: _containers.RepeatedScalarFieldContainer[int]
+    found: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, applied: _Optional[bool] = ..., lacking: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., lacking_total: _Optional[int] = ..., silent: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., silent_total: _Optional[int] = ..., subscribers_total: _Optional[int] = ..., node_lacks: _Optional[bool] = ..., rejected: _Optional[_Iterable[_Union[ServiceSubscriber, _Mapping]]] = ..., rejected_total: _Optional[int] = ..., unconfirmed_ports: _Optional[_Iterable[str]] = ..., nodes: _Optional[_Mapping[int, AwaitAppliedResponse]] = ..., doubts: _Optional[_Iterable[str]] = ..., absent: _Optional[_Iterable[int]] = ..., found: _Optional[_Iterable[int]] = ...) -> None: ...

@@ -75,7 +75,7 @@ class NodeReport(_message.Message):
     def __init__(self, node_id: _Optional[int] = ..., facts: _Optional[_Union[NodeFacts, _Mapping]] = ..., is_older: _Optional[bool] = ..., error: _Optional[str] = ..., ahead_ms_min: _Optional[int] = ..., ahead_ms_max: _Optional[int] = ...) -> None: ...
 
 class NodeFacts(_message.Message):
-    __slots__ = ("status", "received_ms", "answered_ms", "settings", "secrets", "keys", "certificates", "rejected_files", "links", "disk_free_bytes", "disk_fault", "descriptors_max", "descriptors_open", "slow", "machine", "metrics", "warnings", "backup", "expired_tokens", "notices", "overloads", "refused_clients", "polling")
+    __slots__ = ("status", "received_ms", "answered_ms", "settings", "secrets", "keys", "certificates", "rejected_files", "links", "disk_free_bytes", "disk_fault", "descriptors_max", "descriptors_open", "slow", "machine", "metrics", "warnings", "backup", "expired_tokens", "notices", "overloads", "refused_clients", "polling", "protection")
     class SettingsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -120,6 +120,7 @@ class NodeFacts(_message.Message):
     OVERLOADS_FIELD_NUMBER: _ClassVar[int]
     REFUSED_CLIENTS_FIELD_NUMBER: _ClassVar[int]
     POLLING_FIELD_NUMBER: _ClassVar[int]
+    PROTECTION_FIELD_NUMBER: _ClassVar[int]
     status: _native_pb2.StatusResponse
     received_ms: int
     answered_ms: int
@@ -143,7 +144,16 @@ class NodeFacts(_message.Message):
     overloads: _containers.RepeatedCompositeFieldContainer[OverloadFacts]
     refused_clients: _containers.RepeatedCompositeFieldContainer[RefusedClient]
     polling: PollingFacts
-    def __init__(self, status: _Optional[_Union[_native_pb2.StatusResponse, _Mapping]] = ..., received_ms: _Optional[int] = ..., answered_ms: _Optional[int] = ..., settings: _Optional[_Mapping[str, str]] = ..., secrets: _Optional[_Union[_native_pb2.AcceptedSecrets, _Mapping]] = ..., keys: _Optional[_Union[KeyFacts, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[CertificateFacts, _Mapping]]] = ..., rejected_files: _Optional[_Mapping[str, str]] = ..., links: _Optional[_Iterable[_Union[LinkFacts, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_fault: _Optional[str] = ..., descriptors_max: _Optional[int] = ..., descriptors_open: _Optional[int] = ..., slow: _Optional[bool] = ..., machine: _Optional[_Union[MachineFacts, _Mapping]] = ..., metrics: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., backup: _Optional[_Union[BackupFacts, _Mapping]] = ..., expired_tokens: _Optional[_Mapping[str, TokenRefusals]] = ..., notices: _Optional[_Union[NoticeFacts, _Mapping]] = ..., overloads: _Optional[_Iterable[_Union[OverloadFacts, _Mapping]]] = ..., refused_clients: _Optional[_Iterable[_Union[RefusedClient, _Mapping]]] = ..., polling: _Optional[_Union[PollingFacts, _Mapping]] = ...) -> None: ...
+    protection: ProtectionFacts
+    def __init__(self, status: _Optional[_Union[_native_pb2.StatusResponse, _Mapping]] = ..., received_ms: _Optional[int] = ..., answered_ms: _Optional[int] = ..., settings: _Optional[_Mapping[str, str]] = ..., secrets: _Optional[_Union[_native_pb2.AcceptedSecrets, _Mapping]] = ..., keys: _Optional[_Union[KeyFacts, _Mapping]] = ..., certificates: _Optional[_Iterable[_Union[CertificateFacts, _Mapping]]] = ..., rejected_files: _Optional[_Mapping[str, str]] = ..., links: _Optional[_Iterable[_Union[LinkFacts, _Mapping]]] = ..., disk_free_bytes: _Optional[int] = ..., disk_fault: _Optional[str] = ..., descriptors_max: _Optional[int] = ..., descriptors_open: _Optional[int] = ..., slow: _Optional[bool] = ..., machine: _Optional[_Union[MachineFacts, _Mapping]] = ..., metrics: _Optional[str] = ..., warnings: _Optional[_Iterable[str]] = ..., backup: _Optional[_Union[BackupFacts, _Mapping]] = ..., expired_tokens: _Optional[_Mapping[str, TokenRefusals]] = ..., notices: _Optional[_Union[NoticeFacts, _Mapping]] = ..., overloads: _Optional[_Iterable[_Union[OverloadFacts, _Mapping]]] = ..., refused_clients: _Optional[_Iterable[_Union[RefusedClient, _Mapping]]] = ..., polling: _Optional[_Union[PollingFacts, _Mapping]] = ..., protection: _Optional[_Union[ProtectionFacts, _Mapping]] = ...) -> None: ...
+
+class ProtectionFacts(_message.Message):
+    __slots__ = ("lasted_ms", "ended_ago_ms")
+    LASTED_MS_FIELD_NUMBER: _ClassVar[int]
+    ENDED_AGO_MS_FIELD_NUMBER: _ClassVar[int]
+    lasted_ms: int
+    ended_ago_ms: int
+    def __init__(self, lasted_ms: _Optional[int] = ..., ended_ago_ms: _Optional[int] = ...) -> None: ...
 
 class PollingFacts(_message.Message):
     __slots__ = ("programs", "programs_max", "bound", "refused")

@@ -230,18 +230,20 @@ class Lease(_message.Message):
     def __init__(self, session_id: _Optional[bytes] = ..., session_secret: _Optional[bytes] = ..., ttl_ms: _Optional[int] = ...) -> None: ...
 
 class ReportCheckRequest(_message.Message):
-    __slots__ = ("service", "instance_id", "check_id", "state", "output")
+    __slots__ = ("service", "instance_id", "check_id", "state", "output", "via_node")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_ID_FIELD_NUMBER: _ClassVar[int]
     CHECK_ID_FIELD_NUMBER: _ClassVar[int]
     STATE_FIELD_NUMBER: _ClassVar[int]
     OUTPUT_FIELD_NUMBER: _ClassVar[int]
+    VIA_NODE_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     instance_id: str
     check_id: str
     state: _model_pb2.CheckState
     output: str
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., check_id: _Optional[str] = ..., state: _Optional[_Union[_model_pb2.CheckState, str]] = ..., output: _Optional[str] = ...) -> None: ...
+    via_node: int
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., instance_id: _Optional[str] = ..., check_id: _Optional[str] = ..., state: _Optional[_Union[_model_pb2.CheckState, str]] = ..., output: _Optional[str] = ..., via_node: _Optional[int] = ...) -> None: ...
 
 class RegisterResult(_message.Message):
     __slots__ = ("instance_id", "epoch", "revision", "error", "before", "instance_revision")
@@ -365,12 +367,16 @@ class UpdateResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instance: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ..., before: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ...) -> None: ...
 
 class RenewRequest(_message.Message):
-    __slots__ = ("renewals", "reach")
+    __slots__ = ("renewals", "reach", "via_node", "is_of_connections")
     RENEWALS_FIELD_NUMBER: _ClassVar[int]
     REACH_FIELD_NUMBER: _ClassVar[int]
+    VIA_NODE_FIELD_NUMBER: _ClassVar[int]
+    IS_OF_CONNECTIONS_FIELD_NUMBER: _ClassVar[int]
     renewals: _containers.RepeatedCompositeFieldContainer[Renewal]
     reach: _containers.RepeatedCompositeFieldContainer[_model_pb2.ServiceKey]
-    def __init__(self, renewals: _Optional[_Iterable[_Union[Renewal, _Mapping]]] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ...) -> None: ...
+    via_node: int
+    is_of_connections: bool
+    def __init__(self, renewals: _Optional[_Iterable[_Union[Renewal, _Mapping]]] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., via_node: _Optional[int] = ..., is_of_connections: _Optional[bool] = ...) -> None: ...
 
 class Renewal(_message.Message):
     __slots__ = ("service", "session_id", "session_secret")

@@ -120,7 +120,7 @@ class ReachResponse(_message.Message):
     def __init__(self, reached: _Optional[_Iterable[int]] = ..., is_needed: _Optional[bool] = ..., index: _Optional[int] = ...) -> None: ...
 
 class PortLoad(_message.Message):
-    __slots__ = ("is_overloaded", "ready_ms", "connections")
+    __slots__ = ("is_overloaded", "ready_ms", "connections", "clients_wanted", "clients")
     class ConnectionsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -131,10 +131,34 @@ class PortLoad(_message.Message):
     IS_OVERLOADED_FIELD_NUMBER: _ClassVar[int]
     READY_MS_FIELD_NUMBER: _ClassVar[int]
     CONNECTIONS_FIELD_NUMBER: _ClassVar[int]
+    CLIENTS_WANTED_FIELD_NUMBER: _ClassVar[int]
+    CLIENTS_FIELD_NUMBER: _ClassVar[int]
     is_overloaded: bool
     ready_ms: int
     connections: _containers.ScalarMap[str, int]
-    def __init__(self, is_overloaded: _Optional[bool] = ..., ready_ms: _Optional[int] = ..., connections: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    clients_wanted: int
+    clients: _containers.RepeatedCompositeFieldContainer[ClientSilence]
+    def __init__(self, is_overloaded: _Optional[bool] = ..., ready_ms: _Optional[int] = ..., connections: _Optional[_Mapping[str, int]] = ..., clients_wanted: _Optional[int] = ..., clients: _Optional[_Iterable[_Union[ClientSilence, _Mapping]]] = ...) -> None: ...
+
+class ClientSilence(_message.Message):
+    __slots__ = ("host", "program", "zone", "protocol", "node", "silent_ms", "late_after_ms", "ttl_ms")
+    HOST_FIELD_NUMBER: _ClassVar[int]
+    PROGRAM_FIELD_NUMBER: _ClassVar[int]
+    ZONE_FIELD_NUMBER: _ClassVar[int]
+    PROTOCOL_FIELD_NUMBER: _ClassVar[int]
+    NODE_FIELD_NUMBER: _ClassVar[int]
+    SILENT_MS_FIELD_NUMBER: _ClassVar[int]
+    LATE_AFTER_MS_FIELD_NUMBER: _ClassVar[int]
+    TTL_MS_FIELD_NUMBER: _ClassVar[int]
+    host: str
+    program: str
+    zone: str
+    protocol: str
+    node: int
+    silent_ms: float
+    late_after_ms: float
+    ttl_ms: float
+    def __init__(self, host: _Optional[str] = ..., program: _Optional[str] = ..., zone: _Optional[str] = ..., protocol: _Optional[str] = ..., node: _Optional[int] = ..., silent_ms: _Optional[float] = ..., late_after_ms: _Optional[float] = ..., ttl_ms: _Optional[float] = ...) -> None: ...
 
 class RaftConfig(_message.Message):
     __slots__ = ("voters", "outgoing", "learners")
