@@ -2,6 +2,7 @@ package io.ssgovern.spring.nodes;
 
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.rules.Facts;
+import java.io.EOFException;
 import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
@@ -21,8 +22,10 @@ import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicReference;
 import javax.net.ssl.HttpsURLConnection;
 import javax.net.ssl.SSLContext;
+import javax.net.ssl.SSLHandshakeException;
 import javax.net.ssl.SSLSocketFactory;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.core.NestedExceptionUtils;
 import org.springframework.util.StreamUtils;
 
 /**
@@ -32,6 +35,7 @@ public final class Nodes {
   /** How long a node may take beyond the wait that a request asks for. */
   public static final Duration PATIENCE = Duration.ofSeconds(3);
 
+  private static final Duration TURNED_AWAY_AFTER = Duration.ofMillis(1_500);
   private static final String OVERLOADED = "urn:ss-govern:error:overloaded";
 
   /** A node has answered that the request itself is wrong, so no other node is asked. */
@@ -146,6 +150,7 @@ public final class Nodes {
   /** Sends to one node, and leaves it if it fails. */
   Json sendTo(Address node, String method, String path, Object body, String lease, Duration wait)
       throws IOException {
+    long startNs = System.nanoTime();
     try {
       return authorized(node, method, path, body, lease, wait);
     } catch (RejectedException e) {
@@ -155,8 +160,21 @@ public final class Nodes {
       throw new OverloadedException(node + ": " + e.getMessage());
     } catch (IOException | IllegalArgumentException e) {
       leave(node);
+      if (isTurnedAway(e, System.nanoTime() - startNs)) {
+        throw new OverloadedException(node + " is overloaded, and admits clients slowly");
+      }
       throw new IOException(node + ": " + e + (answered.contains(node.server) ? "" : hint), e);
     }
+  }
+
+  /**
+   * An overloaded node closes a connection that has waited for its handshake. A load balancer
+   * without nodes closes it too, but at once.
+   */
+  private static boolean isTurnedAway(Exception failure, long waitedNs) {
+    return failure instanceof SSLHandshakeException
+        && NestedExceptionUtils.getMostSpecificCause(failure) instanceof EOFException
+        && waitedNs >= TURNED_AWAY_AFTER.toNanos();
   }
 
   /** Of two nodes' failures, a refusal says more than an absence. */

@@ -50,6 +50,10 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   private static final Log LOG = LogFactory.getLog(Registrar.class);
   private static final long RETRY_MS = 500;
 
+  /** An overloaded node lets no lease expire, and each retry costs it a connection. */
+  private static final long OVERLOADED_RETRY_FACTOR = 6;
+
+
   /**
    * No instance has this id, so its drain shows whether a drain is allowed, and changes nothing.
    */
@@ -274,6 +278,9 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
         LOG.warn("cannot register or renew this instance, and trying on: " + e.getMessage());
       }
       failure = e.getClass();
+      if (e instanceof Nodes.OverloadedException) {
+        pauseMs *= OVERLOADED_RETRY_FACTOR;
+      }
     }
     if (next != null) {
       next.cancel(false);

@@ -14,6 +14,8 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.net.ServerSocket;
+import java.net.Socket;
 import java.net.UnknownHostException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -23,6 +25,7 @@ import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Collections;
 import java.util.List;
+import java.util.concurrent.FutureTask;
 import javax.net.ssl.KeyManagerFactory;
 import javax.net.ssl.SSLContext;
 import javax.net.ssl.SSLHandshakeException;
@@ -99,7 +102,10 @@ class AddressTest {
   }
 
   private Nodes client(SSLContext tls) {
-    String url = (tls == null ? "http://" : "https://") + NAME + ":" + cluster.get(0).port();
+    return client((tls == null ? "http://" : "https://") + NAME + ":" + cluster.get(0).port(), tls);
+  }
+
+  private Nodes client(String url, SSLContext tls) {
     StandardEnvironment environment = new StandardEnvironment();
     environment
         .getPropertySources()
@@ -128,6 +134,33 @@ class AddressTest {
       }
     }
     throw new AssertionError("no node has the request");
+  }
+
+  @ParameterizedTest
+  @CsvSource({"0, false", "2000, true"})
+  void handshakeThatIsClosedAfterWaitingMeansOverload(long waitMs, boolean isOverload)
+      throws Exception {
+    try (ServerSocket port = new ServerSocket(0, 1, InetAddress.getByName("127.0.0.1"))) {
+      FutureTask<Void> turningAway =
+          new FutureTask<>(
+              () -> {
+                try (Socket client = port.accept()) {
+                  assertTrue(client.getInputStream().read(new byte[1 << 16]) > 0);
+                  Thread.sleep(waitMs);
+                }
+                return null;
+              });
+      new Thread(turningAway).start();
+      resolved = Collections.singletonList("127.0.0.1");
+      Nodes nodes = client("https://" + NAME + ":" + port.getLocalPort(), right);
+      Address node = nodes.next(Collections.emptySet());
+      IOException failure =
+          assertThrows(
+              IOException.class,
+              () -> nodes.sendTo(node, "GET", "services", null, null, Duration.ZERO));
+      turningAway.get();
+      assertEquals(isOverload, failure instanceof Nodes.OverloadedException, failure.toString());
+    }
   }
 
   @ParameterizedTest
