@@ -6,6 +6,7 @@ instance was lost. For example:
     python -m benchmarks.company idle restart half-core
     python -m benchmarks.company --nodes 3 kill rolling balance
     python -m benchmarks.company --port starter --reports idle change join
+    python -m benchmarks.company --nodes 3 --size 0.1 --port sdk power-cut tenth-core
 """
 
 import argparse
@@ -16,11 +17,12 @@ import resource
 import sys
 import tempfile
 from collections.abc import Coroutine
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, nullcontext
 from pathlib import Path
 
 import uvloop
 
+from benchmarks.company import outage
 from benchmarks.company.events import CLIENTS, EVENTS, CompanyRun
 from benchmarks.company.fleet import Fleet
 from benchmarks.company.peer_servers import (
@@ -67,6 +69,7 @@ def _arguments() -> argparse.Namespace:
     add("--processes", type=int, default=1, help="of each server; they share its core")
     add("--port", choices=CLIENTS, default="nacos", help="the protocol of the clients")
     add("--arrivals", type=float, default=125.0, help="clients that start in a second")
+    add("--arrive-on-half-core", action="store_true", help="a busy loop runs while they start")
     add("--logins", type=int, default=0, help="logins that run at once; by default all of them")
     add("--watch", type=float, default=65.0, help="seconds to watch for losses after a fault")
     add("--collector", action="store_true", help="add a collector, whose costs do not count")
@@ -85,9 +88,15 @@ def _arguments() -> argparse.Namespace:
         parser.error("the event kill needs --nodes 3")
     if asked.processes == 1 and "kill-each" in asked.events:
         parser.error("the event kill-each needs --processes 2 or more")
+    if "outage" in asked.events and (
+        set(asked.events) - {"idle", "outage"} or not outage.is_isolated()
+    ):
+        parser.error(f"the event outage goes only with idle. {outage.__doc__}")
     is_peer = asked.nacos_jar or asked.rnacos
     if is_peer and (asked.port != "nacos" or asked.collector):
         parser.error("a peer runs with --port nacos, and without a collector")
+    if is_peer and {"power-cut", "tenth-core"} & set(asked.events):
+        parser.error("the events power-cut and tenth-core need our own nodes")
     for event in asked.events:
         if asked.port not in (ports := _PORTS_OF_EVENTS.get(event, CLIENTS)):
             parser.error(f"the event {event} needs one of these for --port: {', '.join(ports)}")
@@ -131,7 +140,10 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
         if asked.collector or asked.reports:
             await stack.enter_async_context(our_collector(installation, place, asked.release))
         fleet.sends_reports = asked.reports
-        await run.arrive(asked.port, asked.arrivals, asked.logins)
+        if "outage" in asked.events:
+            outage.mark_own_sockets()
+        with run.with_half_core() if asked.arrive_on_half_core else nullcontext():
+            await run.arrive(asked.port, asked.arrivals, asked.logins)
         # They join last, so that what they lose is due to the events.
         real: RealClients | RealStarters | None = None
         if asked.real and asked.port in _STARTERS:

@@ -10,13 +10,15 @@ import subprocess
 import sys
 import time
 from collections import Counter
-from collections.abc import AsyncIterator, Callable, Coroutine
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from contextlib import ExitStack, asynccontextmanager, contextmanager
 from typing import NamedTuple
 
 from benchmarks.company import (
     grpc_clients,
     http_clients,
+    outage,
+    sdk_clients,
     starter_clients,
     watching_clients,
     zookeeper_clients,
@@ -34,6 +36,7 @@ from benchmarks.company.servers import ServerProcess
 from benchmarks.harness.contender import Place, dying_with_us, on_cores
 from benchmarks.harness.load import LoadError
 from benchmarks.harness.report import Figure
+from benchmarks.harness.throttle import throttled
 
 ModelledClient = Callable[[Fleet, CompanyProgram], Coroutine[None, None, None]]
 CLIENTS: dict[str, ModelledClient] = {
@@ -42,6 +45,7 @@ CLIENTS: dict[str, ModelledClient] = {
     "eureka": http_clients.eureka,
     "consul": http_clients.consul,
     "zookeeper": zookeeper_clients.zookeeper,
+    "sdk": sdk_clients.sdk,
     "starter": starter_clients.starter,
     "starter-0.8": starter_clients.starter_0_8,
     "http-watch": watching_clients.http_watch,
@@ -54,6 +58,7 @@ _BALANCE_S = 300.0
 _BUSY_LOAD = 0.9
 _STARTING_MAX = 100
 _CALLERS_PER_S = 40.0
+_DOWN_S, _OUTAGE_S = 4.0, 25.0
 
 
 class EventResult(NamedTuple):
@@ -260,13 +265,47 @@ class CompanyRun:
 
     async def half_core(self) -> None:
         """The same, while a busy loop competes for the servers' core."""
+        with self.with_half_core():
+            await self.restart("restart with half a core")
+
+    @contextmanager
+    def with_half_core(self) -> Iterator[None]:
+        """Run a busy loop on the servers' core during the block."""
         with on_cores(self._place.server_cores):
             rival = subprocess.Popen([*dying_with_us(), sys.executable, "-c", "while True: pass"])
         try:
-            await self.restart("restart with half a core")
+            yield
         finally:
             rival.kill()
             rival.wait()
+
+    async def power_cut(self, share: float = 1.0) -> None:
+        """All servers are killed, and start again; timed from when their native ports are open."""
+        servers = self._installation.servers
+        await asyncio.gather(*(server.end(signal.SIGKILL) for server in servers))
+        await asyncio.sleep(_DOWN_S)
+        with ExitStack() as limits:
+            for server in servers:
+                server.start()
+                if share < 1.0:
+                    pid = server.processes()[0].pid
+                    limits.enter_context(throttled(pid, share, server.ports["listen"]))
+            for server in servers:
+                await server.until_open(server.ports["listen"])
+            event = "power cut" if share == 1.0 else f"power cut with {share:g} of a core"
+            async with self._measured(event, self._watch_s):
+                await self._until_served()
+
+    async def tenth_core(self) -> None:
+        """The same, while each server may use a tenth of a core."""
+        await self.power_cut(0.1)
+
+    async def outage(self) -> None:
+        """The network between all clients and the servers fails for 25 s; timed from its return."""
+        with outage.cut_off():
+            await asyncio.sleep(_OUTAGE_S)
+        async with self._measured("network outage", self._watch_s):
+            await self._until_served()
 
     async def kill(self, *, returns: bool = True) -> None:
         """The node with the most clients is killed, and returns after the watch."""
@@ -342,6 +381,9 @@ EVENTS: dict[str, Callable[[CompanyRun], Coroutine[None, None, None]]] = {
     "change": CompanyRun.change,
     "restart": CompanyRun.restart,
     "half-core": CompanyRun.half_core,
+    "power-cut": CompanyRun.power_cut,
+    "tenth-core": CompanyRun.tenth_core,
+    "outage": CompanyRun.outage,
     "kill": CompanyRun.kill,
     "kill-each": CompanyRun.kill_each,
     "rolling": CompanyRun.rolling,

@@ -51,15 +51,11 @@ class Fleet:
         self.shard_map = ClientMap()
         """The native clients share one map."""
         self._attempts: deque[asyncio.Future[None]] = deque()
-        self._tls = None
+        self.tls = self._grpc_tls = None
         if installation.ca is not None:
-            # Verifying would cost only the load, which shares one core among all clients.
-            self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-            self._tls.check_hostname, self._tls.verify_mode = False, ssl.CERT_NONE
-            self._tls.set_alpn_protocols(["h2", "http/1.1"])
-            # Otherwise the machine's OpenSSL settings would choose, which Java does not read.
-            # Java offers X25519 and P-256; a handshake with P-384 costs a node six times as much.
-            self._tls.set_ecdh_curve("prime256v1")
+            # The JDK's `HttpURLConnection` offers no ALPN protocol.
+            self.tls, self._grpc_tls = _client_context(), _client_context()
+            self._grpc_tls.set_alpn_protocols(["h2"])
 
     def count_failure(self, what: str, error: Exception) -> None:
         """Count one of the failed `connections` or `requests`."""
@@ -86,7 +82,9 @@ class Fleet:
         if self._attempts:
             asyncio.get_running_loop().call_soon(self._start_attempts)
 
-    async def dial(self, program: CompanyProgram, port: int, make: Callable[[], P]) -> P:
+    async def dial(
+        self, program: CompanyProgram, port: int, make: Callable[[], P], *, is_grpc: bool = False
+    ) -> P:
         """Connect from a program's own address. Raises OSError."""
         loop, sock = asyncio.get_running_loop(), socket.socket()
         try:
@@ -96,12 +94,22 @@ class Fleet:
             # On loopback a refusal is immediate. Thousands of clients retry while a node is down.
             if sock.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR):
                 raise ConnectionRefusedError
-            if self._tls is None:
+            if (tls := self._grpc_tls if is_grpc else self.tls) is None:
                 return (await loop.create_connection(make, sock=sock))[1]
-            return await _with_tls(self._tls, sock, make())
+            return await _with_tls(tls, sock, make())
         except BaseException:
             sock.close()
             raise
+
+
+def _client_context() -> ssl.SSLContext:
+    # Verifying would cost only the load, which shares one core among all clients.
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    # Otherwise the machine's OpenSSL settings would choose, which Java does not read.
+    # Java offers X25519 and P-256; a handshake with P-384 costs a node six times as much.
+    context.set_ecdh_curve("prime256v1")
+    return context
 
 
 async def _with_tls(context: ssl.SSLContext, sock: socket.socket, protocol: P) -> P:

@@ -194,7 +194,9 @@ async def _dial(
 ) -> NacosConnection:
     namespace = program.service.namespace.removeprefix("default").encode()
     make = partial(NacosConnection, on_push, token.encode(), namespace)
-    return await fleet.dial(program, fleet.port("nacos", turn) + GRPC_PORT_OFFSET, make)
+    return await fleet.dial(
+        program, fleet.port("nacos", turn) + GRPC_PORT_OFFSET, make, is_grpc=True
+    )
 
 
 async def nacos_grpc(fleet: Fleet, program: CompanyProgram) -> None:

@@ -58,12 +58,12 @@ class ServerProcess:
                 stderr=subprocess.STDOUT,
             )
 
-    async def until_open(self) -> None:
-        """Wait until the Nacos gRPC port accepts connections. Raises StartError."""
+    async def until_open(self, port: int = 0) -> None:
+        """Wait until a port, by default Nacos's gRPC port, is open. Raises StartError."""
+        port = port or self.ports["nacos"] + GRPC_PORT_OFFSET
         async with asyncio.timeout(WAIT_S_MAX):
             while self._process is not None and self._process.poll() is None:
                 with suppress(ConnectionError):
-                    port = self.ports["nacos"] + GRPC_PORT_OFFSET
                     (await asyncio.open_connection(HOST, port))[1].close()
                     return
                 await asyncio.sleep(0.1)

@@ -171,7 +171,7 @@ class Application:
         body = {"host": self._program.host, "port": PORT, "status": "up", "weight": 100.0}
         body |= {"zone": "", "version": "v1", "metadata": {}, "ttl_ms": round(TTL_S * 1000)}
         while await nodes.send("PUT", self._path, body, lease=self.lease) is None:
-            await asyncio.sleep(RETRY_S)
+            await nodes.pause()
         self.is_registered = True
         self.on_renewed(time.monotonic())
         self._fleet.subscribed.add(self._program.number)
@@ -181,7 +181,7 @@ class Application:
         path = f"{self._instances}check-of-the-right-to-drain/drain"
         try:
             while await nodes.send("POST", path, {}, lease=self.lease) is None:
-                await asyncio.sleep(RETRY_S)
+                await nodes.pause()
         except RejectedError as error:
             if error.status != 404:
                 raise

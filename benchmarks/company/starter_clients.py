@@ -159,7 +159,7 @@ class _CurrentStarter(_Starter):
                     async with asyncio.timeout(left_s):
                         await self._lease_doubted.wait()
             elif not await application.renew(self._requests):
-                await asyncio.sleep(RETRY_S)
+                await self._requests.pause()
 
     def _poll_again(self) -> None:
         self._polls += 1

@@ -8,6 +8,7 @@ and later starters a random one. A node has 3 s beyond the wait that the request
 import asyncio
 import json
 import random
+import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
@@ -16,9 +17,12 @@ from benchmarks.company.http_clients import HttpExchange
 from benchmarks.company.plan import CompanyProgram
 from benchmarks.harness.contender import HOST
 from benchmarks.harness.load import LoadError
+from ssgovern.transport.tls import TlsError
 
 PATIENCE_S = 3.0
 _KEPT_S = 5.0
+_RETRY_S, _OVERLOADED_RETRY_FACTOR = 0.5, 6
+_TURNED_AWAY_AFTER_S = 1.5
 _UNAVAILABLE = 503
 _RETRIED = (408, 421)
 _encode = json.JSONEncoder(separators=(",", ":")).encode
@@ -121,6 +125,11 @@ class NodeRequests:
                 return answer
         return None
 
+    async def pause(self) -> None:
+        """Wait as the registrar does after all nodes have failed."""
+        factor = _OVERLOADED_RETRY_FACTOR if self.was_refused and not self._is_released else 1
+        await asyncio.sleep(_RETRY_S * factor * random.uniform(0.5, 1.5))
+
     def attempts(self) -> Iterator[int]:
         """Yield each node once. Asking for the next one means that the last one has failed."""
         node, failed, self.was_refused = self.current, set[int](), False
@@ -149,6 +158,7 @@ class NodeRequests:
         if method != "GET":
             head += f"Content-Length: {len(content)}\r\n"
         port, request = self._fleet.port("http", node), f"{head}\r\n".encode() + content
+        began_s = time.monotonic()
         try:
             status, answer = await self._pool.exchange(port, request, wait_s)
             if status == _UNAVAILABLE and not self._is_released:
@@ -157,6 +167,8 @@ class NodeRequests:
             if status >= 500 or status in _RETRIED:
                 raise LoadError(f"status {status}: {answer[:200]!r}")
         except FAILURES as error:
+            is_turned_away = time.monotonic() - began_s >= _TURNED_AWAY_AFTER_S
+            self.was_refused |= isinstance(error, TlsError) and is_turned_away
             self._fleet.count_failure("requests", error)
             self._on_failure()
             return None

@@ -73,6 +73,7 @@ if TYPE_CHECKING:
     )
     from ssgovern.sdk.client.operating.subscribers import (
         Delivery,
+        Doubt,
         Release,
         ServiceSubscribers,
         Subscriber,
@@ -139,6 +140,7 @@ __all__ = [
     "ConnectionState",
     "DeadlineExceededError",
     "Delivery",
+    "Doubt",
     "ErrorCode",
     "Event",
     "EventFeed",
@@ -227,7 +229,7 @@ _EXPORTS = {
     "sdk.client.following.subscription": "PrefixSubscription Subscription",
     "sdk.client.operating.event_feed": "EventFeed",
     "sdk.client.operating.observed": "Event EventKind EventPage SessionPage SessionStatus",
-    "sdk.client.operating.subscribers": "Delivery Release ServiceSubscribers Subscriber",
+    "sdk.client.operating.subscribers": "Delivery Doubt Release ServiceSubscribers Subscriber",
     "sdk.client.registering.registration": "Registration",
     "sdk.client.registry": "Registry connect",
     "sdk.client.values": (

@@ -78,6 +78,8 @@ class Cause(StrEnum):
     """The node can be dialled, but has not dialled this one."""
     LARGE_PACKETS = "large"
     """The handshake succeeded, but a large message was not answered."""
+    OVERLOADED = "overloaded"
+    """The dialled side had no time for the connection, and turned it away unread."""
 
 
 class SsGovernError(Exception):

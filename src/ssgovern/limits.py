@@ -120,7 +120,7 @@ LOST_CHECKS_MAX = 2_000
 OWNERS_PER_INSTANCE_MAX = 256
 """Sessions and leases that own one instance. At the limit, a new owner evicts the oldest owner."""
 SUBSCRIPTIONS_PER_SESSION_MAX = 10_000
-"""Subscriptions of one session. Further ones fail with `LimitExceededError`."""
+"""Subscriptions of one client. Further ones fail with `LimitExceededError`."""
 HOME_CLIENTS_PER_SERVICE_MAX = 200
 """Clients of one service whose subscriptions its primary relays. Further ones use other nodes."""
 SERVICES_PER_PATTERN_MAX = 100_000
@@ -310,6 +310,15 @@ APPLIED_DEPARTED_MS = 5_000
 During this time, a request that waits until all subscribers have applied a change also waits for
 the disconnected one.
 """
+AWAIT_APPLIED_RETURN_MS = 6_000
+"""How long waits allow for a client to return after a restart, or to arrive at another node.
+
+A client's attempt to connect can take 3 s, and its pause before the next one 3 s more.
+"""
+AWAIT_APPLIED_BACKOFF_MS = 15_000
+"""The same after a node was full or overloaded, because clients then pause for up to 10 s."""
+AWAIT_APPLIED_SOUGHT_MAX = 2_000
+"""Absent subscribers that a wait looks for at other nodes in one round."""
 AWAIT_APPLIED_FENCED_MS = 1_500
 """After a node has failed, no wait succeeds for this long, so that its subscribers can move."""
 AWAIT_APPLIED_FENCED_POLLED_MS = 4_500

@@ -328,10 +328,10 @@ def test_a_tab_that_reconnects_changes_no_language(open_page: Open) -> None:
     with page.expect_request("**/live/services?*"):
         page.goto(page.url + "services?q=no-such&lang=zh")
     shown = page.locator("#listing").inner_text()
-    other = page.context.new_page()
-    other.goto(page.url.replace("lang=zh", "lang=en"))
-
+    # The page ends a silent stream itself after 5 s, so the wait must begin before the other tab.
     with page.expect_response(lambda it: urlsplit(it.url).path == "/services"):
+        other = page.context.new_page()
+        other.goto(page.url.replace("lang=zh", "lang=en"))
         streams[0].abort()
     expect(page.locator("#banner")).to_be_hidden()
     assert page.locator("#listing").inner_text() == shown

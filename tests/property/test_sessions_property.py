@@ -114,7 +114,7 @@ def test_protection_delays_but_never_prolongs_for_ever(
     st.floats(0.0, 250.0),
 )
 def test_protection_limits_simultaneous_expiry(phases: list[float], start: float) -> None:
-    """Sessions cut off together do not all expire, however their heartbeats were spread."""
+    """No session of those cut off together expires, however their heartbeats were spread."""
     table = SessionTable(
         SessionTiming(ttl_ms=TTL, close_grace_ms=GRACE, tick_ms=TICK),
         Protection(ProtectionPolicy(share=0.5, sessions_min=10, hold_ms=60_000)),
@@ -127,8 +127,7 @@ def test_protection_limits_simultaneous_expiry(phases: list[float], start: float
             table.end(session)
             ended += 1
         now += TICK
-    assert ended <= len(phases) / 2
-    assert table.held == len(phases) - ended
+    assert (ended, table.held) == (0, len(phases))
 
 
 @given(st.lists(st.floats(251.0, 60_000.0), min_size=1, max_size=10))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import signal
 from base64 import urlsafe_b64encode
 from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from contextlib import suppress
@@ -177,6 +178,8 @@ class PolledCluster:
 
     async def run_node(self, number: int, settings: Mapping[str, str], runtime: SimRuntime) -> None:
         jobs = self._jobs[number] = []
+        loop = asyncio.get_running_loop()
+        loop.add_signal_handler(signal.SIGTERM, lambda: self.nodes[number].stop())
         async with asyncio.TaskGroup() as tasks:
             keep = partial(self.nodes.__setitem__, number)
             node = tasks.create_task(run_node(number, settings, runtime, keep))

@@ -27,7 +27,12 @@ from ssgovern.sdk.client.following.watch import Reader, Target, Watch
 from ssgovern.sdk.client.operating.administration import status_from_wire
 from ssgovern.sdk.client.operating.audit import AuditPage
 from ssgovern.sdk.client.operating.observed import EventPage, SessionPage
-from ssgovern.sdk.client.operating.subscribers import Delivery, ServiceSubscribers, Subscriber
+from ssgovern.sdk.client.operating.subscribers import (
+    Delivery,
+    Doubt,
+    ServiceSubscribers,
+    Subscriber,
+)
 from ssgovern.sdk.configuration.content import bytes_of
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.native import replies
@@ -101,6 +106,7 @@ class FarNodes:
         """If set, the error raised instead of a reply."""
         self.subscribers: tuple[Subscriber, ...] = ()
         self.lacking: tuple[Subscriber, ...] = ()
+        self.doubts: tuple[Doubt, ...] = ()
         """The subscribers that have not applied a drain."""
         self.meanwhile: Callable[[], object] = tuple
         """Called while a drain waits."""
@@ -448,8 +454,10 @@ class FarClient:
         self._nodes.asked.append(MessageType.AWAIT_APPLIED)
         self._nodes.meanwhile()
         key, lacking = ServiceKey(self._namespace, group, service), self._nodes.lacking
-        complete = not lacking
-        return Delivery(key, position, complete, 3, lacking, len(lacking), (), 0, ())
+        complete = not (lacking or self._nodes.doubts)
+        return Delivery(
+            key, position, complete, 3, lacking, len(lacking), (), 0, (), doubts=self._nodes.doubts
+        )
 
 
 class NearCollector(TelemetryService):
@@ -519,6 +527,8 @@ class Site:
         self.rig.commit()
 
     # --- api.http.backend.Backend ----------------------------------------------------------
+
+    node_id = 1
 
     @property
     def registry(self) -> RegistryService:

@@ -13,16 +13,20 @@ import click
 from ssgovern.cli.output import visible
 from ssgovern.cli.target import Target
 from ssgovern.sdk.client.connecting.introduction import name_for
+from ssgovern.sdk.client.connecting.tls import FileDialler, Tls
 from ssgovern.sdk.client.registry import OnConnection, Registry, connect
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.version import __version__
+
+_OPERATOR = "ss-govern"
+"""The name of a command that works for no service. An overloaded node admits it first."""
 
 
 def connected(
     target: Target,
     on_connection: OnConnection | None = None,
     *,
-    name: str = "ss-govern",
+    name: str = _OPERATOR,
     service: str = "",
     cache_dir: Path | None = None,
     zone: str = "",
@@ -32,6 +36,9 @@ def connected(
     A command that works for a `service` is listed under that name, such as `orders (run)`.
     """
     log_for(debug=target.debug)
+    tls = target.tls
+    if isinstance(tls, Tls) and name == _OPERATOR and not service:
+        tls = FileDialler(tls, is_urgent=True)
     return connect(
         target.server,
         namespace=target.namespace,
@@ -40,7 +47,7 @@ def connected(
         zone=zone,
         timeout=target.timeout_s,
         on_connection=on_connection,
-        tls=target.tls,
+        tls=tls,
         token=target.token,
     )
 

@@ -20,7 +20,11 @@ from ssgovern.capabilities.telemetry.exchange import PARTIAL_PATH, QUERY_PATH
 
 HELD_S_MAX = 3.0
 """The length of one hold, well below the 10 s for which OpenTelemetry's exporters wait."""
-_URGENT = (f"POST {QUERY_PATH} ".encode(), f"POST {PARTIAL_PATH} ".encode(), b"GET /healthz/")
+URGENT_REQUESTS = (
+    f"POST {QUERY_PATH} ".encode(),
+    f"POST {PARTIAL_PATH} ".encode(),
+    b"GET /healthz/",
+)
 _RELEASED_PER_TURN = 64
 """A query needs several turns of the event loop, so each turn must be short."""
 _POLL_S = 0.005
@@ -105,7 +109,7 @@ class _HeldConnection(asyncio.Protocol):
 
     def data_received(self, data: bytes) -> None:
         if self._is_urgent is None:
-            self._is_urgent = data.startswith(_URGENT)
+            self._is_urgent = data.startswith(URGENT_REQUESTS)
         if self._is_urgent or not self._backpressure.maybe_hold(self, data):
             self.protocol.data_received(data)
 

@@ -39,6 +39,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.server.node.tls.ports import NodeTls
+from ssgovern.transport.admission import PortGate
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.http2 import CallStatus, GrpcCall, Http2Server, framed
 from ssgovern.transport.listening import Listening, listen
@@ -68,7 +69,9 @@ class OtlpGrpcPort:
         intake: Intake,
         membership: CollectorMembership,
         descriptors: Descriptors | None = None,
+        gate: PortGate | None = None,
     ) -> None:
+        self._gate = gate
         self.descriptors = descriptors or Descriptors()
         self.intake, self.membership = intake, membership
         self.connections: set[OtlpGrpcConnection] = set()
@@ -84,7 +87,9 @@ class OtlpGrpcPort:
         if tls is not None:
             refuse = partial(TurnedAway, reason="this port speaks TLS: use https://")
             accept = TlsListener(lambda: tls.material.http2).accepting(accept, refuse)
-        self._listening = await listen(accept, host, port, backlog=4096, is_shared=is_shared)
+        self._listening = await listen(
+            accept, host, port, backlog=4096, gate=self._gate, is_shared=is_shared
+        )
         return self._listening.address[1]
 
     def _accept(self) -> asyncio.Protocol:

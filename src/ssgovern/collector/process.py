@@ -26,6 +26,7 @@ from ssgovern.capabilities.telemetry.child import Instructions, supervise
 from ssgovern.capabilities.telemetry.service import child_id
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings, process_directory
 from ssgovern.cli.processes.port_claims import claim_port
+from ssgovern.collector.admission import collector_admission, priority_of_request
 from ssgovern.collector.alarms.running import CollectorAlarms
 from ssgovern.collector.federation import Federation
 from ssgovern.collector.forwarding import OtlpForwarder
@@ -63,6 +64,7 @@ from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry.collectors import COLLECTORS, find_collectors
 from ssgovern.server.api.http.port.server import Bounds, HttpServer
 from ssgovern.server.node.tls.ports import NodeTls
+from ssgovern.transport.admission import PortGate
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.version import __version__
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
@@ -292,6 +294,7 @@ class Collector:
         # Senders must leave descriptors for the stores, which open files at every checkpoint.
         most = max(resource.getrlimit(resource.RLIMIT_NOFILE)[0], 0)
         descriptors = Descriptors(most - min(most // 4, _STORES_DESCRIPTORS))
+        admission = collector_admission()
         http, shared = (
             HttpServer(
                 e,
@@ -299,11 +302,15 @@ class Collector:
                 bounds,
                 descriptors,
                 body_bytes_max=body_bytes_max,
+                gate=PortGate(admission, "the HTTP port"),
                 wrap=self.intake.backpressure.wrap,
+                priority_of=priority_of_request,
             )
             for e in (app, shared_app)
         )
-        grpc = OtlpGrpcPort(self.intake, self.membership, descriptors)
+        grpc = OtlpGrpcPort(
+            self.intake, self.membership, descriptors, PortGate(admission, "the gRPC port")
+        )
         for server in (http, shared, grpc):
             stack.push_async_callback(server.stop)
 

@@ -1,7 +1,8 @@
 """Listen on one port at several addresses. If any bind fails, all sockets are closed.
 
 Invariant: each turn of the loop accepts all waiting connections, unless descriptors are short.
-With a `PortGate`, an accepted connection gets its protocol only once it is admitted.
+With a `PortGate`, an accepted connection gets its protocol only once it is admitted, and never if
+its client has left meanwhile.
 """
 
 from __future__ import annotations
@@ -12,66 +13,14 @@ import logging
 import resource
 import socket
 from collections.abc import Callable
-from typing import NamedTuple, cast
 
 from ssgovern import limits
 from ssgovern.transport.admission import PortGate
+from ssgovern.transport.arrivals import WaitingProtocol, WaitingSocket, has_left
 
 log = logging.getLogger("ssgovern.node")
 
 _TAKEN = (errno.EADDRINUSE, errno.EACCES, errno.EPERM)
-
-
-class _WaitingSocket(NamedTuple):
-    """A connection that we accepted ourselves. Without a transport, it is cheap to turn away."""
-
-    acceptor: _Acceptor
-    accepted: socket.socket
-
-    def admit(self) -> None:
-        self.acceptor.open(self.accepted)
-
-    def turn_away(self) -> None:
-        self.accepted.close()
-
-
-class _WaitingProtocol(asyncio.Protocol):
-    """Holds a connection that the event loop has accepted, until it is admitted."""
-
-    def __init__(self, acceptor: _Acceptor, gate: PortGate) -> None:
-        self._acceptor = acceptor
-        self._gate = gate
-        self._received = b""
-        self._transport: asyncio.Transport
-
-    def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        self._transport = cast("asyncio.Transport", transport)
-        if self._gate.only is not None and self._gate.admits_now(
-            transport.get_extra_info("peername")
-        ):
-            self.admit()
-        else:
-            self._gate.admission.enqueue(self._gate.port, self)
-
-    def data_received(self, data: bytes) -> None:
-        # uvloop starts reading after `connection_made`, even if that paused the transport.
-        self._received += data
-        self._transport.pause_reading()
-
-    def admit(self) -> None:
-        transport = self._transport
-        if self._acceptor.is_closed or transport.is_closing():
-            self.turn_away()
-            return
-        protocol = self._acceptor.make()
-        transport.set_protocol(protocol)
-        transport.resume_reading()
-        protocol.connection_made(transport)
-        if self._received and not transport.is_closing():
-            protocol.data_received(self._received)
-
-    def turn_away(self) -> None:
-        self._transport.close()
 
 
 class _Acceptor:
@@ -103,35 +52,50 @@ class _Acceptor:
         self.is_closed = True
         while self._sockets:
             self._sockets.pop().close()
+        if self._gate is not None:
+            self._gate.admission.close_port(self._gate)
 
     def __call__(self) -> asyncio.Protocol:
-        for each in self._sockets:
-            self._accept_waiting(each)
-        # The peer's address is known only once the connection has a protocol.
-        if self._gate is None or (self._gate.only is None and self._gate.admits_now(None)):
-            return self.make()
-        return _WaitingProtocol(self, self._gate)
+        for listener in self._sockets:
+            self._admit(self._accept_waiting(listener))
+        return self.make() if self._gate is None else WaitingProtocol(self._maybe_make, self._gate)
 
-    def _accept_waiting(self, listener: socket.socket) -> None:
+    def _maybe_make(self) -> asyncio.Protocol | None:
+        return None if self.is_closed else self.make()
+
+    def _accept_waiting(self, listener: socket.socket) -> list[WaitingSocket]:
         most, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+        arrivals: list[WaitingSocket] = []
         for _ in range(self._backlog):
             try:
                 accepted, peer = listener.accept()
             except BlockingIOError:
-                return
+                break
             except OSError as error:
                 # The loop's own accept handles an error that lasts.
                 log.debug("cannot accept a connection: %s", error)
-                return
+                break
             if 0 < most <= accepted.fileno() + limits.DESCRIPTORS_LAST:
                 # The last descriptors are for the node's files, so a batch must not use them up.
                 # The port rejects this connection, and reports the shortage.
                 self.open(accepted)
-                return
-            if self._gate is None or self._gate.admits_now(peer):
-                self.open(accepted)
+                break
+            if self._gate is not None and has_left(accepted):
+                accepted.close()
             else:
-                self._gate.admission.enqueue(self._gate.port, _WaitingSocket(self, accepted))
+                arrivals.append(WaitingSocket(accepted, peer[0], self.open))
+        return arrivals
+
+    def _admit(self, arrivals: list[WaitingSocket]) -> None:
+        gate, delayed = self._gate, []
+        # After a stall, the oldest connections of a batch are about to time out.
+        for arrival in reversed(arrivals):
+            if gate is None or gate.admits_now(arrival.host):
+                arrival.admit()
+            else:
+                delayed.append(arrival)
+        while gate is not None and delayed:
+            gate.admission.enqueue(gate, delayed.pop())
 
     def open(self, accepted: socket.socket) -> None:
         """Give an accepted connection its transport and protocol."""

@@ -48,7 +48,9 @@ class Episode:
 class OverloadReport:
     """The recent shortages of one node."""
 
-    def __init__(self) -> None:
+    def __init__(self, overload_advice: str = _EXPLANATIONS[Shortage.CPU]) -> None:
+        """`overload_advice` tells the log's reader what to do about a lack of CPU time."""
+        self._explanations = _EXPLANATIONS | {Shortage.CPU: overload_advice}
         self.on_overload: Callable[[], None] = lambda: None
         """Called whenever clients may be waiting for this node."""
         self._loop = asyncio.get_running_loop()
@@ -63,7 +65,8 @@ class OverloadReport:
         self._late_ticks += 1
         if self._late_ticks >= _LATE_TICKS_MIN:
             if self._is_due_for_log(self._episode("", Shortage.CPU)):
-                log.warning("clients wait for %.1f s: %s", delay_s, _EXPLANATIONS[Shortage.CPU])
+                why = self._explanations[Shortage.CPU]
+                log.warning("clients wait for %.1f s: %s", delay_s, why)
         elif delay_s * 1000.0 > limits.ADMISSION_WAIT_MS_MAX:
             self.on_overload()
 
@@ -72,7 +75,7 @@ class OverloadReport:
         episode = self._episode(port, shortage)
         episode.turned_away += 1
         if not is_logged and self._is_due_for_log(episode):
-            why = _EXPLANATIONS[shortage]
+            why = self._explanations[shortage]
             log.warning("%s turns clients away (%d so far): %s", port, episode.turned_away, why)
 
     def recent(self) -> dict[tuple[str, Shortage], Episode]:

@@ -35,6 +35,11 @@ _WRITE_BYTES = 4096
 """The size of the records that we send. OpenSSL's buffer never shrinks after a larger write."""
 _ALERT, _HANDSHAKE = 0x15, 0x16
 """The first byte of a TLS alert record and of a TLS handshake record (RFC 8446, 5.1)."""
+RECORD_HEADER_BYTES = 5
+OVERLOAD_ALERT = bytes((_ALERT, 3, 3, 0, 2, 2, 80))
+"""The fatal alert `internal_error`, with which a port refuses a client before the handshake."""
+HELLO_HEADER = "tls_hello_header"
+"""The name of a connection's extra information that holds the header of the first record."""
 
 P = TypeVar("P", bound=asyncio.Protocol)
 PlainAnswer = bytes | Callable[[asyncio.Transport, bytes], object]
@@ -45,6 +50,11 @@ class TlsError(ConnectionError):
     """A failed handshake or an invalid TLS record, with a user-facing message."""
 
     cause = Cause.TLS
+
+
+def is_client_hello(first_bytes: bytes) -> bool:
+    """Whether a connection begins with a TLS handshake."""
+    return first_bytes[:2] == bytes((_HANDSHAKE, 3))
 
 
 class Trust(NamedTuple):
@@ -80,7 +90,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         "_at_eof",
         "_cause",
         "_handshake_ms",
-        "_has_received",
+        "_header",
         "_incoming",
         "_is_dialler",
         "_is_paused",
@@ -140,7 +150,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         self._timer: asyncio.TimerHandle | None = None
         self._cause: TlsError | None = None
         self._at_eof = False
-        self._has_received = False
+        self._header = b""
         self._is_paused = False
         """Whether the application has paused reading."""
         self._is_within_record = True
@@ -173,10 +183,10 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
             self._incoming.write(data)
             self._deliver()
         elif self._stage is _Stage.SHAKING:
-            if not self._has_received and data[0] not in (_HANDSHAKE, _ALERT):
+            if not self._header and data[0] not in (_HANDSHAKE, _ALERT):
                 self._on_plain(data)
                 return
-            self._has_received = True
+            self._header = self._header or data[:RECORD_HEADER_BYTES]
             self._incoming.write(data)
             self._advance_handshake()
 
@@ -421,6 +431,8 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
             return self._ssl.context
         if name == "ssl_object":
             return self._ssl
+        if name == HELLO_HEADER:
+            return self._header
         if name == "peercert":
             return self._ssl.getpeercert()
         return default if self._raw is None else self._raw.get_extra_info(name, default)
@@ -431,6 +443,8 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         failure = TlsError(self._explain(error))
         if isinstance(error, ssl.SSLCertVerificationError) and error.verify_code == _EXPIRED:
             failure.cause = Cause.EXPIRED
+        elif _INTERNAL_ERROR in (error.reason or ""):
+            failure.cause = Cause.OVERLOADED
         return failure
 
     def _explain(self, error: ssl.SSLError) -> str:
@@ -469,7 +483,9 @@ def _about_certificate(error: ssl.SSLCertVerificationError, name: str) -> str:
     return f"its certificate was refused: {error.verify_message}"
 
 
+_INTERNAL_ERROR = "ALERT_INTERNAL_ERROR"
 _REASONS = {
+    _INTERNAL_ERROR: "it is overloaded, and admits new clients slowly: try again",
     "ALERT_CERTIFICATE_REQUIRED": "it wants a certificate from this side: name one, and its key",
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it showed no certificate, and needs one here",
     "ALERT_UNKNOWN_CA": "it does not trust the CA that signed this side's certificate",

@@ -113,11 +113,12 @@ def test_our_own_code_and_documents_use_only_the_new_paths() -> None:
 
 
 def test_values_that_the_release_pickled_are_read(released: Path) -> None:
-    values = """[
+    exports = python("import ssgovern; print(*ssgovern._HOMES)", released).decode().split()
+    values = f"""[
     ssgovern.ServiceKey("a", "b", "c"),
     ssgovern.Audience(names=("web",)), ssgovern.Tls(ca="ca.pem"),
     *ssgovern.Strategy, *ssgovern.EventKind, ssgovern.Refused, ssgovern.blocking.Registry,
-    *(getattr(ssgovern, name) for name in sorted(ssgovern._HOMES) if name[0].isupper()),
+    *(getattr(ssgovern, name) for name in {sorted(exports)} if name[0].isupper()),
 ]"""
     program = f"import pickle, ssgovern, sys; sys.stdout.buffer.write(pickle.dumps({values}))"
     read = pickle.loads(python(program, released))

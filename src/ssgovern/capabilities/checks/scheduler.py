@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import heapq
 from collections import Counter, deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import count
 from typing import NamedTuple
 
 from ssgovern.capabilities.checks import limits
 from ssgovern.core.registry.expiry_hold import ExpiryHold
+from ssgovern.core.registry.silence import ClientOrigin, Silence, late_after_ms
 from ssgovern.model import ServiceKey, ShardId, shard_of
 from ssgovern.wire.pb import model_pb2
 
@@ -62,10 +63,13 @@ class TimedCheck:
         "due_ms",
         "failures",
         "is_dropped",
+        "late_after_ms",
         "output_ms",
         "passes",
         "place",
         "queued_ms",
+        "timed_out_ms",
+        "via_node",
     )
 
     def __init__(self, place: InstancePlace, check: model_pb2.Check) -> None:
@@ -85,9 +89,20 @@ class TimedCheck:
         The bucket limits how often a result is logged when only the check's output has changed.
         """
         self.is_dropped = False
+        self.late_after_ms = late_after_ms(check.interval_ms)
+        """The time after a report at which the client of a TTL check has missed the next one."""
+        self.timed_out_ms: float | None = None
+        """Since when all probes of this check have timed out."""
+        self.via_node = 0
+        """The node that received the last report from the client; 0 if that is not known."""
 
     def __repr__(self) -> str:
         return f"<TimedCheck {self.place[0]} {self.place[1]} {self.check.id} due={self.due_ms}>"
+
+    def silence(self, now_ms: float) -> Silence:
+        """Return how long the client of a TTL check has been silent."""
+        ttl_ms = self.check.interval_ms + limits.CHECK_TTL_SLACK_MS
+        return Silence(now_ms - self.due_ms + ttl_ms, self.late_after_ms, ttl_ms)
 
     def change(self, result: CheckResult) -> CheckChange:
         """Return a change that records this result.
@@ -106,6 +121,8 @@ class CheckScheduler:
     def __init__(self, random: Callable[[], float], hold: ExpiryHold | None = None) -> None:
         self._random = random
         self._hold = hold or ExpiryHold()
+        self.describe: Callable[[TimedCheck], ClientOrigin | None] = lambda _: None
+        """Returns where the client of a check runs."""
         self._shards: dict[ShardId, dict[InstancePlace, dict[str, TimedCheck]]] = {}
         self._count = 0
         self._heap: list[tuple[float, int, TimedCheck]] = []
@@ -136,12 +153,20 @@ class CheckScheduler:
 
     def count_states(self) -> Counter[int]:
         """Count the checks by their committed state."""
-        return Counter(
-            each.check.state
-            for instances in self._shards.values()
-            for checks in instances.values()
-            for each in checks.values()
-        )
+        return Counter(timed.check.state for timed in self._all())
+
+    def awaiting_reports(self) -> list[TimedCheck]:
+        """Return the TTL checks that would expire without a report."""
+        return [
+            timed
+            for timed in self._all()
+            if timed.check.kind == model_pb2.CHECK_KIND_TTL and timed.check.state != _CRITICAL
+        ]
+
+    def _all(self) -> Iterator[TimedCheck]:
+        for instances in self._shards.values():
+            for checks in instances.values():
+                yield from checks.values()
 
     # --- committed checks ------------------------------------------------------------------
 
@@ -222,7 +247,7 @@ class CheckScheduler:
                 self._ready.setdefault(check.origin, deque()).append(timed)
             elif check.state == _CRITICAL:
                 self._set_due(timed, now_ms + check.interval_ms)
-            elif self._hold.postpones(now_ms - timed.due_ms, check.interval_ms):
+            elif self._is_held(timed, now_ms - timed.due_ms):
                 self._queue(timed, now_ms + _EXPIRY_RETRY_MS)
             else:
                 output = f"TTL expired: no report within {check.interval_ms / 1000:g} s"
@@ -231,6 +256,12 @@ class CheckScheduler:
                 # keeps expiring until the result has been committed.
                 self._set_due(timed, now_ms + _EXPIRY_RETRY_MS)
         return expired
+
+    def _is_held(self, timed: TimedCheck, overdue_ms: float) -> bool:
+        hold, ttl_ms = self._hold, timed.check.interval_ms
+        return hold.postpones(overdue_ms, ttl_ms) or hold.silence.delays(
+            timed, self.describe(timed), overdue_ms, ttl_ms
+        )
 
     def take_probes(self) -> list[TimedCheck]:
         """Return the probes to start now. Call `on_probed` for each when it ends."""
@@ -279,8 +310,24 @@ class CheckScheduler:
             return None
         return timed.change(result) if _is_worth_logging(timed, result, now_ms) else None
 
+    def excuses(self, timed: TimedCheck, now_ms: float, *, has_timed_out: bool) -> bool:
+        """Whether to discard a probe's result, because it has timed out in a mass silence."""
+        if not has_timed_out or timed.check.state == _CRITICAL:
+            timed.timed_out_ms = None
+            return False
+        if timed.timed_out_ms is None:
+            timed.timed_out_ms = now_ms
+        return self._hold.silence.delays(
+            timed, self.describe(timed), now_ms - timed.timed_out_ms, 0
+        )
+
     def on_report(
-        self, place: InstancePlace, check: model_pb2.Check, result: CheckResult, now_ms: float
+        self,
+        place: InstancePlace,
+        check: model_pb2.Check,
+        result: CheckResult,
+        now_ms: float,
+        via_node: int = 0,
     ) -> bool:
         """Handle a report for a committed TTL check, and restart the check's timer.
 
@@ -290,6 +337,11 @@ class CheckScheduler:
         if timed is None:
             # This node has only just become the shard's primary, and has yet to start its timers.
             return result.state != check.state
+        interval_ms = max(timed.silence(now_ms).silent_ms, check.interval_ms / 3)
+        timed.late_after_ms, timed.via_node = (
+            late_after_ms(check.interval_ms, interval_ms),
+            via_node,
+        )
         self._set_due(timed, now_ms + check.interval_ms + limits.CHECK_TTL_SLACK_MS)
         return _is_worth_logging(timed, result, now_ms)
 

@@ -32,6 +32,7 @@ from ssgovern.capabilities.checks.scheduler import (
 )
 from ssgovern.capabilities.checks.settings import ChecksSettings
 from ssgovern.core.registry.health import full_checks
+from ssgovern.core.registry.silence import ClientOrigin, origin_of
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.replication.proposals import NO_WAITER, Proposal, Waiter
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
@@ -86,8 +87,21 @@ class CheckService:
     def attach(self, policy: TargetPolicy, runtime: Runtime) -> None:
         """Start following the registry. Call once, before the node leads a shard."""
         self.timetable = CheckScheduler(runtime.rng.random, self._registry.sessions.hold)
+        self.timetable.describe = self._origin_of
+        self._registry.sessions.hold.silence.watch(
+            self.timetable.awaiting_reports,
+            lambda timed: timed.silence(self._now_ms()),
+            self._origin_of,
+        )
         self._registry.check_policy = policy
         self._registry.check_runner = self
+
+    def _origin_of(self, timed: TimedCheck) -> ClientOrigin | None:
+        key = timed.place[0]
+        entry = self._registry.state_of(key).checked.get(timed.place)
+        if entry is None:
+            return None
+        return origin_of(key, model_pb2.Instance.FromString(entry.encoded), "check", timed.via_node)
 
     # --- shards ----------------------------------------------------------------------------
 
@@ -195,7 +209,9 @@ class CheckService:
         if state.services[key].size_bytes + len(output) > limits.SERVICE_BYTES_MAX:
             output = ""
         result = CheckResult(request.state, output)
-        is_new = self.timetable.on_report((key, instance_id), check, result, self._now_ms())
+        is_new = self.timetable.on_report(
+            (key, instance_id), check, result, self._now_ms(), request.via_node
+        )
         # A report that repeats the committed result normally needs no log entry. But it does if an
         # earlier change, such as an expiry, is still uncommitted. Otherwise that change would
         # override this newer report.
@@ -255,8 +271,10 @@ class CheckService:
         result = await probe(timed.check, self._registry.check_policy, self.resolve)
         stalled_ms = self._clock.stalled_ms(_real_ms()) - stalled_ms
         has_stalled = stalled_ms > timeout_ms_of(timed.check) / 4
-        if has_stalled and result is not None and result.output.startswith(TIMED_OUT):
-            # A stall of this node's event loop may have caused the timeout, so discard the result.
+        has_timed_out = result is not None and result.output.startswith(TIMED_OUT)
+        is_excused = self.timetable.excuses(timed, self._now_ms(), has_timed_out=has_timed_out)
+        if is_excused or (has_stalled and has_timed_out):
+            # A stall of this node or a network fault may have caused the timeout, so discard it.
             result = None
         change = self.timetable.on_probed(timed, result, self._now_ms())
         if change is not None:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import math
 from collections.abc import Callable, Collection, Coroutine, Iterator
 from itertools import chain
 
@@ -19,20 +18,16 @@ from ssgovern.capabilities.polling.items.shared_item import SharedItem
 from ssgovern.capabilities.polling.services.shared_service import SharedService, Trials, service_of
 from ssgovern.capabilities.polling.shared_copy import CopyContext, SharedCopy
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
-from ssgovern.errors import OverloadedError, ShuttingDownError, SsGovernError, UnavailableError
-from ssgovern.model import LogPosition, NodeId, ServiceKey, shard_of
+from ssgovern.errors import OverloadedError, ShuttingDownError, UnavailableError
+from ssgovern.model import LogPosition, NodeId, ServiceKey
 from ssgovern.model.topics import split_group
 from ssgovern.sdk.client.capability import in_namespace
-from ssgovern.sdk.client.operating.delivery import CONFIRM_S
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.service.applied import AppliedPositions
 from ssgovern.server.service.registry import RegistryService
-from ssgovern.wire.codec import key_to_wire
-from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb import native_pb2, raw_pb2
 
 _logger = logging.getLogger("ssgovern.polling")
 
@@ -56,8 +51,7 @@ class SharedCopies:
         self.everyone: dict[PollingSubscriber, None] = {}
         self.freshness = Freshness(cluster)
         self._node = node
-        self._registry = registry
-        self._applied = applied
+        self._min_positions = applied.min_positions
         self._cluster = cluster
         self._start = start
         self._followed_max = followed_max
@@ -66,10 +60,6 @@ class SharedCopies:
         self._items: dict[ServiceKey, SharedItem] = {}
         self._relay: Registry | None = None
         self._is_closed = False
-        self._awaited: dict[ServiceKey, tuple[LogPosition, float]] = {}
-        """The position of each topic's last wait, and until when that concerns a new copy."""
-        self._last_changes: dict[tuple[ServiceKey, LogPosition], int | None] = {}
-        """For the waits that a copy has not reached: the primary's answer, once it is here."""
 
     def __len__(self) -> int:
         return len(self._services) + len(self._items)
@@ -79,7 +69,8 @@ class SharedCopies:
     async def open(self) -> None:
         """Open the node's relay, unless it is open. Raises SsGovernError."""
         if self._relay is None:
-            self._relay = (await self._cluster.relay(self._node)).registry
+            relay = await self._cluster.relay(self._node)
+            self._relay, self._min_positions.relay = relay.registry, (relay.session, relay.watches)
         if self._is_closed:
             raise ShuttingDownError("this node is stopping")
 
@@ -125,9 +116,6 @@ class SharedCopies:
                 copy.used_s = now_s
             if copy.has_failed or now_s - copy.used_s > _UNUSED_S:
                 self._drop(copy)
-        self._awaited = {key: each for key, each in self._awaited.items() if each[1] > now_s}
-        asked = self._last_changes.items()
-        self._last_changes = {wait: each for wait, each in asked if wait[0] in self._awaited}
 
     def close(self) -> None:
         """End all copies."""
@@ -149,7 +137,9 @@ class SharedCopies:
 
     def _context(self, key: ServiceKey) -> CopyContext:
         assert self._relay is not None, "callers have awaited `open`"
-        return CopyContext(in_namespace(self._relay, key.namespace), self._start, self._pause_s)
+        return CopyContext(
+            in_namespace(self._relay, key.namespace), self._start, self._min_positions
+        )
 
     def _drop(self, copy: SharedCopy) -> None:
         if copy.has_failed:
@@ -174,18 +164,8 @@ class SharedCopies:
 
     def target(self, topic: ServiceKey, position: LogPosition) -> LogPosition | None:
         """Return what a subscriber must confirm for a wait; None while a copy may lack a change."""
-        self._awaited[topic] = position, self._loop.time() + CONFIRM_S
-        standings = [copy.standing(topic) for copy in self._of(topic) if copy.is_loaded]
-        reached = min((at for at, _ in standings), default=position)
-        if reached >= position:
-            return position
-        # A copy does not learn that its shard has advanced by the changes of other topics.
-        last = self._last_change(topic, position)
-        if last is None:
-            return None
-        if not last:
-            return None if any(exists for _, exists in standings) else reached
-        return LogPosition(reached.epoch, last) if reached.revision >= last else None
+        loaded = (copy for copy in self._of(topic) if copy.is_loaded)
+        return position if all(copy.standing(topic)[0] >= position for copy in loaded) else None
 
     def _of(self, topic: ServiceKey) -> list[SharedCopy]:
         found: list[SharedCopy] = []
@@ -198,46 +178,3 @@ class SharedCopies:
                 if key.namespace == service.namespace:
                     found += self._services.get(key, {}).values()
         return found
-
-    def _last_change(self, topic: ServiceKey, position: LogPosition) -> int | None:
-        """Return the revision of a topic's last change, or 0 if the topic is empty.
-
-        The answer is at least as recent as `position`. It is None until the primary has sent it.
-        """
-        if self._registry.placement.holds(shard_of(*topic)):
-            # The wait has made sure that this node's shard has reached the position.
-            held = self._registry.state_of(topic).topic(topic)
-            return held.revision if held is not None and held.documents else 0
-        if (topic, position) not in self._last_changes:
-            self._last_changes[topic, position] = None
-            self._start(self._ask_primary(topic, position))
-        return self._last_changes[topic, position]
-
-    async def _ask_primary(self, topic: ServiceKey, position: LogPosition) -> None:
-        try:
-            answer = await self._cluster.call(
-                MessageType.GET,
-                native_pb2.GetRequest(service=key_to_wire(topic)),
-                raw_pb2.RawGetResponse,
-                repeatable=True,
-                key=topic,
-            )
-        except SsGovernError as error:
-            _logger.debug("the last change of %s is unknown: %s", topic, error)
-            self._last_changes.pop((topic, position), None)
-            return
-        self._last_changes[topic, position] = answer.service_revision if answer.instances else 0
-        self._applied.wake_waits()
-
-    def _pause_s(self, copy: SharedCopy) -> float:
-        """Return how long a new copy must wait, because it may be older than a wait's position.
-
-        This node may have confirmed that wait already, and a lagging replica may have sent the
-        copy. The wait counts only if the replica confirms it too, within `CONFIRM_S`.
-        """
-        ends_s = (
-            until_s
-            for topic, (position, until_s) in self._awaited.items()
-            if copy.covers(topic) and copy.standing(topic)[0] < position
-        )
-        return max(0.0, max(ends_s, default=-math.inf) - self._loop.time())

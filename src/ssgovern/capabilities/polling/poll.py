@@ -14,12 +14,14 @@ from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.polling.items.bodies import ItemsState
 from ssgovern.capabilities.polling.items.follower import ItemsFollower, Secret
 from ssgovern.capabilities.polling.programs import Program, session_id_of
+from ssgovern.capabilities.polling.requested import requested_by
 from ssgovern.capabilities.polling.service import PollingService
 from ssgovern.capabilities.polling.services.bodies import FollowQuery, ServicesState
 from ssgovern.capabilities.polling.services.follower import ServicesFollower
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.errors import (
     InvalidArgumentError,
+    OverloadedError,
     PermissionDeniedError,
     SsGovernError,
     UnavailableError,
@@ -30,6 +32,8 @@ from ssgovern.sdk.rules.language.items import check_service
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints.watching import seconds_of
 from ssgovern.server.api.http.request import ADMITTED_EXTENSION, WHO, ApiRequest
+from ssgovern.server.service.absences import Cause
+from ssgovern.server.service.receiver import SubscriberIdentity
 from ssgovern.transport.signal import Signal
 
 _TICK_S, _ALIGNED_FROM_S = 0.05, 1.0
@@ -72,6 +76,11 @@ class Poll:
         self._program_id = program_id
         self._signal = Signal()
         self._open: tuple[PollingSubscriber, ...] = ()
+        absences = self.programs.applied.absences
+        if self.session_id in absences:
+            topics = requested_by(request.body, self.key_of(""))
+            if topics is not None and not (topics.services or topics.items):
+                absences.forget(self.session_id)
 
     # --- the program -----------------------------------------------------------------------
 
@@ -79,8 +88,10 @@ class Poll:
         """Raise UnavailableError if the program should poll another node."""
         backend = self._context.backend
         if not backend.fitness.sends_away and (why := backend.not_ready()):
+            self._note_refusal("moving")
             raise UnavailableError(f"this node is not ready: {why}")
         if self.programs.dismissals.is_due(self.session_id):
+            self._note_refusal("moving")
             raise backend.fitness.error()
 
     async def admit(self) -> Program:
@@ -90,7 +101,19 @@ class Poll:
             check_name("group", self._request.path["group"])
         is_admitted = self._request.scope.get("extensions", {}).get(ADMITTED_EXTENSION)
         until_s = None if is_admitted else self._deadline_s
-        return await self.programs.admit(self.session_id, self._request.caller, until_s)
+        try:
+            return await self.programs.admit(self.session_id, self._request.caller, until_s)
+        except OverloadedError as error:
+            self._note_refusal("full" if "limit" in error.fields else "overloaded")
+            raise
+
+    def _note_refusal(self, cause: Cause) -> None:
+        """Let waits count the program, which keeps using what it has."""
+        if (topics := requested_by(self._request.body, self.key_of(""))) is not None:
+            name = topics.program.encode()[: limits.CLIENT_NAME_BYTES_MAX].decode(errors="ignore")
+            who = SubscriberIdentity(self.session_id, name, self._address())
+            now_s = asyncio.get_running_loop().time()
+            self.programs.applied.absences.add(who, [topics], cause, now_s)
 
     def key_of(self, service: str) -> ServiceKey:
         """Return the key of a name in the poll's group."""
@@ -103,7 +126,9 @@ class Poll:
         )
         try:
             services.update(state, self._program_id, self._problem_of)
-        except SsGovernError:
+        except SsGovernError as error:
+            if isinstance(error, OverloadedError):
+                self._note_refusal("full")
             self.programs.end(program, services)
             raise
         return services
@@ -113,7 +138,9 @@ class Poll:
         items = program.items or self.programs.items_of(program, self.key_of(""), self._address())
         try:
             items.update(state, self._program_id, self._reader())
-        except SsGovernError:
+        except SsGovernError as error:
+            if isinstance(error, OverloadedError):
+                self._note_refusal("full")
             self.programs.end(program, items)
             raise
         return items
@@ -161,8 +188,8 @@ class Poll:
             services.rights_seen = self.programs.rights_revision
         if not services.is_due:
             return []
-        merge_s = self.programs.merge_s
-        changed = services.changes(merge_s, self._deadline_s - _TICK_S, as_deltas=as_deltas)
+        merge_s, latest_s = self.programs.batching(self._deadline_s - _TICK_S)
+        changed = services.changes(merge_s, latest_s, as_deltas=as_deltas)
         self._held_until_s = services.held_until_s
         self._note_progress(services, is_behind=services.is_due)
         return changed

@@ -7,6 +7,7 @@ another node for longer than one round of a wait.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Coroutine, Sequence
 from hashlib import blake2b
 from typing import Any
@@ -33,7 +34,8 @@ from ssgovern.server.service.receiver import SubscriberIdentity
 ABSENT_S = limits.HTTP_FOLLOWED_MS / 1000.0
 """A program that has no poll open for this long counts as gone."""
 _MOVED_S = CONFIRM_S + 0.2
-_MERGE_S, _OVERLOADED_MERGE_S = 0.8, 5.0
+_MERGE_S, _OVERLOADED_MERGE_S = 0.8, 15.0
+_CALM_AFTER_S = 5.0
 _SWEEP_S = 1.0
 _SWEEPS_FOR_COPIES = 5
 
@@ -109,14 +111,15 @@ class Programs:
         start(self._sweep())
         start(self.moves.rebalance())
 
-    @property
-    def merge_s(self) -> float:
-        """How long after an answer further instances of a known service wait for more.
+    def batching(self, poll_ends_s: float) -> tuple[float, float]:
+        """Return for how long after an answer additions to a list are batched, and until when.
 
-        Each answer costs a new request, which is most of what a starting fleet costs its node.
+        Each answer costs a request with the program's state, which is most of what a starting fleet
+        costs its node. In an overload, that would leave no time for the programs that still wait.
         """
-        calm_s = self._wakeups.loop.time() - self._admission.behind_s
-        return _MERGE_S if calm_s > 2 * _OVERLOADED_MERGE_S else _OVERLOADED_MERGE_S
+        if self._wakeups.loop.time() - self._admission.behind_s < _CALM_AFTER_S:
+            return _OVERLOADED_MERGE_S, math.inf
+        return _MERGE_S, poll_ends_s
 
     def find(self, session_id: SessionId) -> Program | None:
         """Return a program that the node serves."""
@@ -182,6 +185,9 @@ class Programs:
 
     def close(self) -> None:
         """End all polls and subscriptions."""
+        if self._programs:
+            # Waits ask this node until it has handed its shards over.
+            self.applied.absences.doubt("moving", self._wakeups.loop.time())
         for program in list(self._programs.values()):
             self.end(program, program.services, program.items)
         self.copies.close()

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.errors import OverloadedError
 from ssgovern.server.node.config.keys import ServerConfig
-from ssgovern.transport.admission import Admission
+from ssgovern.transport.admission import Admission, PortGate, Refusal
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.pb.health_pb2 import PollingFacts
@@ -33,12 +33,19 @@ class _Arrival(NamedTuple):
     """A program's first poll in the admission queue."""
 
     is_admitted: asyncio.Future[bool]
+    host: str = ""
+
+    def peek(self) -> bytes:
+        return b""
+
+    def has_left(self) -> bool:
+        return self.is_admitted.done()
 
     def admit(self) -> None:
         if not self.is_admitted.done():
             self.is_admitted.set_result(True)
 
-    def turn_away(self) -> None:
+    def turn_away(self, refusal: Refusal | None) -> None:
         if not self.is_admitted.done():
             self.is_admitted.set_result(False)
 
@@ -58,6 +65,7 @@ class Room:
         self._bound = min(bounds, key=bounds.__getitem__)
         self._shares: Shares[str] = Shares(max(1, bounds[self._bound]))
         self._admission = admission
+        self._gate = PortGate(admission, "the HTTP port")
         self._loop = asyncio.get_running_loop()
         self.refused = 0
         self._refused_lately = 0
@@ -75,7 +83,7 @@ class Room:
         self._check(caller)
         while until_s is not None and not self._admission.admits_now():
             arrival = _Arrival(self._loop.create_future())
-            self._admission.enqueue("the HTTP port", arrival)
+            self._admission.enqueue(self._gate, arrival)
             if await arrival.is_admitted:
                 return
             if (until_s - self._loop.time()) * 1000.0 < limits.ADMISSION_WAIT_MS_MAX / 4:

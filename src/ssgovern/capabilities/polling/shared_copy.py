@@ -13,6 +13,7 @@ from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import Change
+from ssgovern.server.service.min_positions import MinPositions
 
 
 class CopyContext(NamedTuple):
@@ -21,8 +22,8 @@ class CopyContext(NamedTuple):
     relay: Registry
     """The node's client through which it follows, in the copy's namespace."""
     start: Callable[[Coroutine[None, None, None]], asyncio.Task[None]]
-    pause_s: Callable[[SharedCopy], float]
-    """Returns how long a copy that has just loaded must wait before programs may have it."""
+    min_positions: MinPositions
+    """A lagging replica may send a new copy that lacks a change which a wait has confirmed."""
 
 
 class SharedCopy(ABC):

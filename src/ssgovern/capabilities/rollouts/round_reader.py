@@ -273,4 +273,4 @@ def _laggards(delivery: Delivery) -> Wait:
     callers = (*delivery.rejected, *delivery.lacking)
     names = [f"{each.client_name} at {each.address}" for each in callers]
     names += (f"node {each}" for each in delivery.unanswered)
-    return Wait(WaitKind.CALLERS, ", ".join(names[:_NAMED_MAX]))
+    return Wait(WaitKind.CALLERS, ", ".join([*names[:_NAMED_MAX], *delivery.explain_doubts()]))

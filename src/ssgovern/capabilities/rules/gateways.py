@@ -67,4 +67,5 @@ async def _unconfirmed(store: RuleStore, name: DocumentName) -> list[str]:
         return names
     # A gateway of an older release has no record.
     names = [f"{each.client_name} at {each.address}" for each in lacking.values()]
-    return names or ["the gateways at a node that did not answer"]
+    doubts = [f"any gateway ({reason})" for reason in delivery.explain_doubts()]
+    return names or doubts or ["the gateways at a node that did not answer"]

@@ -17,6 +17,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from importlib.util import find_spec
 from typing import Any
 
+from ssgovern.capabilities.telemetry.departures import remove_departed
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.model import instance_id
@@ -82,6 +83,9 @@ async def run(context: _Context) -> AsyncIterator[None]:
         return
     address = await context.joined()
     service.console_url = console_url(config, is_secure=context.tls is not None)
+    if config.is_clustered:
+        service.has_left = context.health.has_left
+        context.start(remove_departed(service.registry, service.has_left), "departures")
     service.has_child = is_wanted(config) and is_installed()
     async with AsyncExitStack() as stack:
         loop = asyncio.get_running_loop()

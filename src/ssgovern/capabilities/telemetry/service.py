@@ -17,9 +17,11 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.capabilities.telemetry.departures import node_of
 from ssgovern.capabilities.telemetry.exchange import BACKUP_PATH, QUERY_PATH, AnswerBytes, post
 from ssgovern.errors import (
     OverloadedError,
+    PermissionDeniedError,
     Retry,
     ShuttingDownError,
     SsGovernError,
@@ -84,6 +86,8 @@ class TelemetryService:
         self.node_id = 0
         self.tls: NodeTls | None = None
         self.has_child = False
+        self.has_left: Callable[[int], bool] = lambda _node: False
+        """Whether a node has left the cluster for good."""
         self.console_url = ""
         """Where browsers reach this node's console; empty if it has none."""
         self.sender: AlarmSender | None = None
@@ -108,6 +112,8 @@ class TelemetryService:
         Return the proof that it must put into its registration, and the keys that authenticate
         queries to it. The proof ends with the caller's token, and the keys expire.
         """
+        if self.has_left(node := node_of(request.id)):
+            raise PermissionDeniedError(f"node {node} has left the cluster: stop its collector")
         holder = caller.credential.partition(":")[2] if caller else ""
         return pb.AdmitCollectorResponse(
             is_access_controlled=self.access.enforced,
@@ -135,7 +141,7 @@ class TelemetryService:
         instances = await registry.get(COLLECTORS.service, stale_ok=True)
         found = {}
         for each in instances:
-            if self._is_admitted(each, each.port):
+            if self._is_admitted(each, each.port) and not self.has_left(node_of(each.id)):
                 found[each.id] = _address_of(each)
                 mapped = _number(each, "mapped_port")
                 if mapped and self._is_admitted(each, mapped, "mapped_proof"):

@@ -76,7 +76,9 @@ def node_rows(status: ClusterStatus) -> list[list[str | Cell]]:
 def node_rows_with_versions(status: ClusterStatus, health: Health) -> list[list[str | Cell]]:
     """Return the table of nodes, with a last column for each node's version."""
     ids = sorted(node.node_id for node in status.nodes)
-    rows = zip(ids, node_rows(status), strict=True)
+    explained = (finding for finding in health.findings if finding.cause)
+    rejected = [finding.nodes[0] for finding in explained if finding.check == "node-away"]
+    rows = zip(ids, _node_rows(status, status.nodes, rejected), strict=True)
     return [[*row, health.versions.get(node, "-")] for node, row in rows]
 
 
@@ -85,7 +87,9 @@ def candidate_rows(status: ClusterStatus) -> list[list[str | Cell]]:
     return _node_rows(status, [n for n in status.nodes if n.node_id in status.candidates])
 
 
-def _node_rows(status: ClusterStatus, nodes: Sequence[ClusterNode]) -> list[list[str | Cell]]:
+def _node_rows(
+    status: ClusterStatus, nodes: Sequence[ClusterNode], rejected: Sequence[int] = ()
+) -> list[list[str | Cell]]:
     return [
         [
             str(node.node_id),
@@ -93,7 +97,7 @@ def _node_rows(status: ClusterStatus, nodes: Sequence[ClusterNode]) -> list[list
             node.address,
             node.zone or "-",
             _role(node, status),
-            node_state(node),
+            Cell("rejected", "bad") if node.node_id in rejected else node_state(node),
             str(node.primaries),
             str(max(0, node.holds - node.primaries)),
         ]

@@ -331,13 +331,14 @@ def _delivery_document(delivery: Delivery | None) -> dict[str, object] | None:
         "rejected_total": delivery.rejected_total,
         "silent_total": delivery.silent_total,
         "unanswered": list(delivery.unanswered),
+        "doubts": [{"node": doubt.node_id, "cause": doubt.cause} for doubt in delivery.doubts],
         "unconfirmed_ports": list(delivery.unconfirmed_ports),
     }
 
 
 def print_unconfirmed(delivery: Delivery) -> None:
     """Print the subscribers and nodes that have not confirmed yet."""
-    if delivery.lacking_total or delivery.unanswered:
+    if delivery.lacking_total or delivery.unanswered or delivery.doubts:
         click.echo(f"waiting: {missing(delivery)}", err=True)
 
 
@@ -367,6 +368,7 @@ def missing(delivery: Delivery) -> str:
     if delivery.unanswered:
         nodes = ", ".join(map(str, delivery.unanswered))
         parts.append(f"no answer from node {nodes}")
+    parts += delivery.explain_doubts()
     return "; ".join(parts) or "the set of live nodes changed during the wait"
 
 

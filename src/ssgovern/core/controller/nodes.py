@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
+from enum import StrEnum
 
 from ssgovern.core.controller import rows
 from ssgovern.core.controller.access import EMPTY_ACCESS, AccessState
@@ -43,6 +44,19 @@ from ssgovern.errors import (
     UnsupportedVersionError,
 )
 from ssgovern.model import NodeId, ShardId
+
+
+class RejectionCause(StrEnum):
+    """Why a registration is rejected, besides the `Cause`s. Nodes exchange these values."""
+
+    OTHER_CLUSTER = "other-cluster"
+    TOO_OLD = "too-old"
+    TOO_NEW = "too-new"
+    LACKS_PACKAGE = "lacks-package"
+    ID_RETIRED = "id-retired"
+    COPIED = "copied"
+    NAME_TAKEN = "name-taken"
+    ADDRESS_TAKEN = "address-taken"
 
 
 @dataclass(frozen=True, slots=True)
@@ -146,6 +160,7 @@ def _check_cluster(state: ClusterState, request: NodeRegistration) -> None:
             f"node {request.node} is configured for cluster {request.cluster_id.hex()}, "
             f"this is cluster {ours}: check its seed addresses and its cluster id",
             field="cluster_id",
+            cause=RejectionCause.OTHER_CLUSTER,
         )
     if request.directory_cluster_id and request.directory_cluster_id != state.cluster_id:
         raise InvalidArgumentError(
@@ -162,6 +177,7 @@ def _check_cluster(state: ClusterState, request: NodeRegistration) -> None:
             f"node {request.node} understands cluster format {oldest} to {newest}, the cluster "
             f"uses {state.settings.format_version}: the node is too {'old' if older else 'new'}",
             format=state.settings.format_version,
+            cause=RejectionCause.TOO_OLD if older else RejectionCause.TOO_NEW,
         )
     lacking = [each for each in state.settings.capabilities if each not in request.capabilities]
     if lacking:
@@ -169,6 +185,7 @@ def _check_cluster(state: ClusterState, request: NodeRegistration) -> None:
             f"node {request.node} lacks {', '.join(lacking)}, which the cluster uses: install the "
             "same packages as on the other nodes",
             lacking=",".join(lacking),
+            cause=RejectionCause.LACKS_PACKAGE,
         )
 
 
@@ -182,6 +199,7 @@ def _check_identity(
             f"node id {request.node} left the cluster for good: choose an id that was never used",
             field="node_id",
             left=1,
+            cause=RejectionCause.ID_RETIRED,
         )
     known = state.nodes.get(request.node)
     if known is not None and known.directory_id != request.directory_id:
@@ -210,6 +228,7 @@ def _check_identity(
             "same id: a copied data directory? If the node moved, retry after its old session "
             "expires",
             field="node_id",
+            cause=RejectionCause.COPIED,
         )
         error.retry = Retry.SAME_NODE
         raise error
@@ -219,11 +238,13 @@ def _check_identity(
                 f"the name {request.name} is taken by node {other.id} at {other.address}. If that"
                 f" node has lost its data, run `ss-govern cluster leave {other.id}`",
                 field="name",
+                cause=RejectionCause.NAME_TAKEN,
             )
         if other.id != request.node and other.live and other.address == request.address:
             raise InvalidArgumentError(
                 f"the address {request.address} is taken by node {other.id} ({other.name})",
                 field="address",
+                cause=RejectionCause.ADDRESS_TAKEN,
             )
 
 

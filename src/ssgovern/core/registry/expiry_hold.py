@@ -1,6 +1,6 @@
 """Postpones expiry while some node of the cluster keeps clients waiting (ADR 79). Pure.
 
-A client that a node has turned away cannot renew its lease, so its silence is no evidence that it
+A client that a node has turned away cannot send heartbeats, so its silence is no evidence that it
 is dead. Leases, TTL checks and the grace period of a closed connection all follow this one rule.
 
 Invariants: without overload, nothing is postponed; nothing is postponed by more than
@@ -12,12 +12,15 @@ from __future__ import annotations
 import math
 
 from ssgovern import limits
+from ssgovern.core.registry.silence import MassSilence
 
 
 class ExpiryHold:
     """Knows how long ago any node was last overloaded. Times are of one monotonic clock."""
 
-    def __init__(self) -> None:
+    def __init__(self, silence: MassSilence | None = None) -> None:
+        self.silence = silence or MassSilence()
+        """The other reason to postpone an expiry. Every timer that consults this hold needs it."""
         self._overloaded_ms = -math.inf
         self._now_ms = 0.0
 

@@ -15,7 +15,7 @@ short when a request waits for the client to apply a change, so a dead subscribe
 request by at most the normal TTL.
 
 Four rules keep live sessions from expiring: stalls of this node's event loop do not count; a
-disconnected client has `close_grace_ms` to reconnect; `ExpiryHold` keeps leases during overload;
+disconnected client has `close_grace_ms` to reconnect; an owner is kept while overload may block it;
 and `Protection` delays mass expiry. This module only selects sessions to end; the end takes effect
 when the log commits it.
 
@@ -25,16 +25,18 @@ Invariant: `counts` equals a full recount of all sessions.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from ssgovern import limits
 from ssgovern.core.registry.expiry_hold import ExpiryHold
+from ssgovern.core.registry.silence import ClientOrigin, MassSilence, Silence, late_after_ms
 from ssgovern.errors import SsGovernError
 from ssgovern.model import SHARDS, SessionId, ShardId
 
 _POSTPONED_MS = 1_000
-"""How soon a lease whose expiry was postponed is looked at again."""
+"""How soon a session whose expiry was postponed is looked at again."""
 _HELD_PER_TICK = 20_000
 """Sets how many ticks are skipped while many sessions are held, that is, their expiry is delayed.
 
@@ -69,12 +71,16 @@ class ServerSession:
         "id",
         "in_flight",
         "incomplete",
+        "is_cut_off",
         "is_lease",
+        "is_of_connection",
         "last_heard_ms",
-        "protected_at_ms",
+        "late_after_ms",
+        "origin",
         "quiet_ms",
         "shards",
         "ttl_ms",
+        "via_node",
         "wheel_slot",
     )
 
@@ -97,12 +103,21 @@ class ServerSession:
         self.closed_by_peer = False
         """Whether the connection was closed from outside, by the client's OS or a middlebox.
 
-        It is False if this node closed the connection or if it timed out. If it is True and the
-        client does not reconnect, the client has probably exited.
+        It is False if this node closed the connection, if it timed out, or if the client may have
+        abandoned it in an outage. If it is True and the client does not reconnect, the client has
+        probably exited.
         """
         self.held_since_ms: float | None = None
-        self.protected_at_ms = 0.0
-        """When the session last qualified for protection against mass expiry."""
+        self.is_cut_off = False
+        """Whether a mass silence covers the session. Valid only while it is due."""
+        self.late_after_ms = late_after_ms(ttl_ms)
+        """The silence after which the client has missed a heartbeat."""
+        self.via_node = 0
+        """The node that received a lease's last renewal from its client; 0 if that is not known."""
+        self.is_of_connection = False
+        """Whether `via_node` renews the lease by itself while its client's connection is open."""
+        self.origin: ClientOrigin | None = None
+        """A cache for `SessionTable.describe`."""
         self.ended = False
         """Whether the session has ended, but a shard's log refused the entry that records its end.
 
@@ -152,10 +167,7 @@ class SessionCounts:
 
     per_shard: list[int] = field(default_factory=_zeros)
     """How many sessions may own instances in each shard."""
-    leases_per_shard: list[int] = field(default_factory=_zeros)
-    """Leases per shard."""
-    closed_per_shard: list[int] = field(default_factory=_zeros)
-    """Sessions per shard that lost their connection and have not reconnected."""
+    leases: int = 0
     owners: int = 0
     connected: int = 0
     """How many clients that may own instances are connected."""
@@ -173,22 +185,20 @@ class SessionCounts:
     def add(self, session: ServerSession, shards: int, by: int = 1) -> None:
         """Add a session to the counts of the shards in the mask `shards`.
 
-        If the mask covers all of the session's shards, the node-wide owner counts change too. With
+        If the mask covers all of the session's shards, the node-wide counts change too. With
         `by=-1`, the session is subtracted instead. Which counts include a session depends on its
         fields, so subtract it before changing them.
         """
         if not shards:
             return
-        is_closed = session.closed_at_ms is not None
-        if shards == session.shards and not session.is_lease:
+        if shards == session.shards and session.is_lease:
+            self.leases += by
+        elif shards == session.shards:
             self.owners += by
             self.connected += by * (session.connection is not None)
-            self.closed += by * is_closed
-        count_shards(self.per_shard, shards, by)
-        if session.is_lease:
-            count_shards(self.leases_per_shard, shards, by)
-        if is_closed:
-            count_shards(self.closed_per_shard, shards, by)
+            self.closed += by * (session.closed_at_ms is not None)
+        for shard in shards_of(shards):
+            self.per_shard[shard] += by
 
     def remove(self, session: ServerSession, shards: int) -> None:
         """Take a session out of the counts. Call this before changing the session."""
@@ -203,18 +213,12 @@ def shards_of(mask: int) -> Iterator[ShardId]:
         mask ^= low
 
 
-def count_shards(per_shard: list[int], mask: int, by: int) -> None:
-    """Add `by` to each shard whose bit is set."""
-    while mask:
-        low = mask & -mask
-        per_shard[low.bit_length() - 1] += by
-        mask ^= low
-
-
 class ExpiryGuard(Protocol):
     """Decides which timed-out sessions may expire. Implemented by `protection.Protection`."""
 
-    def on_closed(self, session: ServerSession, counts: SessionCounts, now_ms: float) -> None:
+    silence: MassSilence
+
+    def on_closed(self, counts: SessionCounts, now_ms: float) -> None:
         """Handle a lost connection; `counts` already includes it."""
 
     def on_tick(self, due: Sequence[ServerSession], counts: SessionCounts, now_ms: float) -> None:
@@ -226,12 +230,17 @@ class ExpiryGuard(Protocol):
         """Split timed-out sessions into those that end now and those whose expiry is delayed."""
 
 
+def _on_own_machine(session: ServerSession) -> ClientOrigin:
+    return ClientOrigin(session.id.hex(), "", "", "lease" if session.is_lease else "session", 0)
+
+
 class SessionTable:
     """Holds all sessions of a node, tracks their heartbeats, and finds those that have expired."""
 
     def __init__(self, timing: SessionTiming, protection: ExpiryGuard) -> None:
         self._timing = timing
         self._protection = protection
+        self._connected_late_after_ms = late_after_ms(timing.ttl_ms, timing.heartbeat_interval_ms)
         self._sessions: dict[SessionId, ServerSession] = {}
         self._wheel: dict[int, dict[ServerSession, None]] = {}
         self._next_slot: int | None = None
@@ -249,7 +258,14 @@ class SessionTable:
         that it does not count against sessions.
         """
         self.counts = SessionCounts()
-        self.hold = ExpiryHold()
+        self.last_protection_ms: tuple[float, float] | None = None
+        """When the driver last saw protection start and end."""
+        self.hold = ExpiryHold(protection.silence)
+        self.describe: Callable[[ServerSession], ClientOrigin | None] = _on_own_machine
+        """Returns where a session's client runs, or None if it has no instances."""
+        protection.silence.watch(self._heard_from, self._silence_of, self._origin_of)
+        self.are_clients_blocked: Callable[[], bool] = lambda: False
+        """Whether this node keeps connections of the sessions' clients waiting."""
 
     def __len__(self) -> int:
         return len(self._sessions)
@@ -259,8 +275,8 @@ class SessionTable:
 
     @property
     def held(self) -> int:
-        """The number of timed-out sessions that are held back to prevent a mass expiry."""
-        return len(self._held)
+        """The number of timed-out sessions, connections and checks that protection holds back."""
+        return len(self._held) + self.hold.silence.delayed
 
     @property
     def ttl_ms(self) -> float:
@@ -394,6 +410,19 @@ class SessionTable:
             self._set_connection(session, session.connection, None)
         self.touch(session, now_ms)
 
+    def on_renewal(
+        self, lease: ServerSession, now_ms: float, via_node: int, *, is_of_connection: bool
+    ) -> None:
+        """Give a lease a full TTL, and learn when and where to expect its next renewal."""
+        # Most clients renew three times in a TTL, and some of their renewals come early.
+        interval_ms = max(self.age_ms(lease.last_heard_ms, now_ms), lease.ttl_ms / 3)
+        # The lease of a closed connection must not be late before its grace period is over.
+        lease.late_after_ms = late_after_ms(
+            lease.ttl_ms, math.inf if is_of_connection else interval_ms
+        )
+        lease.via_node, lease.is_of_connection, lease.origin = via_node, is_of_connection, None
+        self.renew(lease, now_ms)
+
     def renew_all(self, now_ms: float) -> None:
         """Give every session a full TTL, after a period in which this node was unreachable."""
         for session in self._sessions.values():
@@ -419,6 +448,7 @@ class SessionTable:
         self.touch(session, now_ms)
         self.set_quiet(session, wanted=False)
         session.attached_at_ms = session.last_heard_ms
+        session.late_after_ms = self._connected_late_after_ms
         return before
 
     def detach(
@@ -433,8 +463,9 @@ class SessionTable:
             return
         closed_at_ms = self._running_ms(now_ms)
         self._set_connection(session, None, closed_at_ms)
-        session.closed_by_peer = by_peer
-        self._protection.on_closed(session, self.counts, closed_at_ms)
+        # A client closes its connection in an outage too, and the node sees that only afterwards.
+        session.closed_by_peer = by_peer and not self._is_cut_off(session)
+        self._protection.on_closed(self.counts, closed_at_ms)
         self._reschedule(session)
 
     def _set_connection(
@@ -471,6 +502,7 @@ class SessionTable:
         self._last_tick_ms = now_ms
         running_ms = now_ms - self._stalled_ms
         self._latest_ms = running_ms + 2 * timing.tick_ms
+        self.hold.silence.on_tick(running_ms)
 
         if self._ticks_to_skip:
             self._ticks_to_skip -= 1
@@ -488,6 +520,8 @@ class SessionTable:
         self._protection.on_tick(due, self.counts, running_ms)
         if not due:
             return due
+        for session in due:
+            session.is_cut_off = self._is_cut_off(session)
         ending, holding = self._protection.judge(due, self.counts, running_ms)
         for session in holding:
             self._held[session] = None
@@ -496,14 +530,45 @@ class SessionTable:
         return ending
 
     def _maybe_postpone(self, session: ServerSession, running_ms: float) -> bool:
-        """Put a timed-out lease back into the wheel if its client may be waiting for some node."""
+        """Put a timed-out session back into the wheel if its client may be waiting for a node."""
         overdue_ms = running_ms - self._deadline(session)
-        if not session.is_lease or not self.hold.postpones(overdue_ms, session.ttl_ms):
+        if session.is_lease:
+            may_be_waiting = self.hold.postpones(overdue_ms, session.ttl_ms)
+        else:
+            # A session's client needs only this node's native port.
+            may_postpone = bool(session.shards) and overdue_ms < limits.EXPIRY_HOLD_MS_MAX
+            may_be_waiting = may_postpone and self.are_clients_blocked()
+        if not may_be_waiting:
             return False
         self._held.pop(session, None)
         session.held_since_ms = None
         self._schedule(session, running_ms + _POSTPONED_MS)
         return True
+
+    def _heard_from(self) -> list[ServerSession]:
+        """Return the sessions whose heartbeats or silence are evidence about the network."""
+        return [
+            session
+            for session in self._sessions.values()
+            if session.shards
+            and not (session.closed_at_ms is not None and session.closed_by_peer)
+            and not (session.is_of_connection and not self._silence_of(session).is_late)
+        ]
+
+    def _silence_of(self, session: ServerSession) -> Silence:
+        silent_ms = self.age_ms(session.last_heard_ms, self._last_tick_ms or 0.0)
+        return Silence(silent_ms, session.late_after_ms, session.ttl_ms)
+
+    def _origin_of(self, session: ServerSession) -> ClientOrigin | None:
+        session.origin = session.origin or self.describe(session)
+        return session.origin
+
+    def _is_cut_off(self, session: ServerSession) -> bool:
+        silence, ttl_ms = self.hold.silence, session.ttl_ms
+        # Finding an origin is slow, so try the group of all clients first.
+        return bool(silence.protected) and (
+            silence.covers(None, ttl_ms) or silence.covers(self._origin_of(session), ttl_ms)
+        )
 
     def _running_ms(self, now_ms: float) -> float:
         """Return the current time on a clock that stands still while the event loop is stalled.

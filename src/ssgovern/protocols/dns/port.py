@@ -172,6 +172,7 @@ async def run(node: RunContext[None, DnsSettings]) -> AsyncIterator[None]:
                 settings.host,
                 settings.port,
                 backlog=_CONNECTIONS_MAX,
+                gate=context.gate,
             )
             sockets.callback(listening.close)
             for host in listening.hosts:

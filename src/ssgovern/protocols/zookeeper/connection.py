@@ -209,6 +209,8 @@ class ZooKeeperConnection(TcpConnection):
 
     def _on_frame(self, frame: bytes, transport: asyncio.Transport) -> None:
         self._silent_ms = 0
+        if self._session is not None:
+            self._session.heard_s = asyncio.get_running_loop().time()
         if frame == _PING and self._is_admitted:
             self._send(_PONG)
             return

@@ -18,6 +18,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import suppress
 from functools import lru_cache, partial
 
+from ssgovern.core.registry.silence import ClientOrigin, Silence, late_after_ms, origin_of
 from ssgovern.errors import (
     LimitExceededError,
     RevisionConflictError,
@@ -81,6 +82,8 @@ class ClientSession:
         self._disconnect = disconnect
         self._start = start
         self._loop = asyncio.get_running_loop()
+        self.heard_s = self._loop.time()
+        self.origin: ClientOrigin | None = None
         principal = Principal("zookeeper", INTERNAL)
         principal.everywhere = ("register",)
         self._node = Caller(principal, address)
@@ -144,6 +147,8 @@ class ClientSession:
         return True
 
     def _maybe_name(self, key: ServiceKey, instance: model_pb2.Instance) -> None:
+        if self.origin is None:
+            self.origin = origin_of(key, instance, "connection", self._writer.hold.silence.node)
         if not self.application:
             name = application_of(key.service, instance.metadata)
             self.application, self.stated_address = name[:PORT_CLIENT_CHARS_MAX], instance.host
@@ -239,6 +244,11 @@ class ClientSession:
             raise UnavailableError(f"the session's record is not written: {error}") from error
 
     # --- as a `LeaseHolder` ----------------------------------------------------------------
+
+    def silence(self, now_s: float) -> Silence:
+        """Return the client's silence. An idle client pings three times in a time-out."""
+        late_ms = late_after_ms(self.timeout_ms, self.timeout_ms / 3)
+        return Silence((now_s - self.heard_s) * 1000.0, late_ms, self.timeout_ms)
 
     def leases(self) -> list[LeaseName]:
         """Return the leases, four times in a time-out."""

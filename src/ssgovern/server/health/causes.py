@@ -5,12 +5,13 @@ A failure without a cause, such as one that an older node reports, keeps the gen
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from dataclasses import replace
 
 from ssgovern.errors import Cause
-from ssgovern.server.health.findings import Finding
+from ssgovern.server.health.findings import Finding, found
 from ssgovern.server.health.wording import WORDING
+from ssgovern.wire.pb.health_pb2 import NodeFacts
 
 WITHDRAWALS = ("disk-full", "node-slow")
 """The checks of the faults for which a node gives up its roles, and which only it can report."""
@@ -30,6 +31,17 @@ def remedy_for(cause: str) -> str:
     return WORDING[f"unreachable.{cause}"][1].en if cause in _WITH_REMEDY else ""
 
 
+def rejections(facts: Mapping[int, NodeFacts]) -> dict[int, Finding]:
+    """Return a finding for each node id under which a process was lately rejected."""
+    findings = {}
+    for machine in (node_facts.machine for node_facts in facts.values()):
+        for node, why in machine.rejected_nodes.items():
+            cause = machine.rejected_causes.get(node, "")
+            if (wording := f"node-away.rejected.{cause}") in WORDING:
+                findings[node] = replace(found(wording, "degraded", [node], why), cause=cause)
+    return findings
+
+
 def with_causes(findings: Sequence[Finding]) -> Iterator[Finding]:
     """Give a node that is away, but runs, the remedy for its cause instead of "replace it"."""
     remedies = {
@@ -39,8 +51,11 @@ def with_causes(findings: Sequence[Finding]) -> Iterator[Finding]:
         or (each.check == "unreachable" and each.cause)
         for node in each.nodes
     }
+    rejected = [away.nodes for away in findings if away.check == "node-away" and away.cause]
     for each in findings:
-        if each.check == "node-away" and each.nodes in remedies:
+        if each.check == "rejected-node" and each.nodes in rejected:
+            continue
+        if each.check == "node-away" and not each.cause and each.nodes in remedies:
             remedy = f"node {each.nodes[0]} runs, but cannot take part: {remedies[each.nodes]}"
             yield replace(each, remedy=remedy, chinese=None)
         else:

@@ -13,7 +13,7 @@ from dataclasses import replace
 from ssgovern.model.hosts import is_loopback
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.health.backups import advise_backups
-from ssgovern.server.health.causes import remedy_for
+from ssgovern.server.health.causes import rejections, remedy_for
 from ssgovern.server.health.findings import Finding, Level, by_node, grouped, named, span
 from ssgovern.server.health.nodes import Facts
 from ssgovern.server.health.restores import check_restores
@@ -367,11 +367,14 @@ def _peers(facts: Facts) -> Iterator[Finding]:
         node: why for each in facts.values() for node, why in each.machine.rejected_nodes.items()
     }
     causes = {n: c for each in facts.values() for n, c in each.machine.rejected_causes.items()}
+    explained = rejections(facts)
     for node, why in sorted(rejected.items()):
         problem = f"a process that connected as node {node} was rejected"
         remedy = (
             remedy_for(causes.get(node, "")) or "correct that process's configuration, or stop it."
         )
+        if node in explained:
+            remedy = explained[node].remedy
         yield Finding("rejected-node", "warning", problem, remedy, why, (node,))
 
 

@@ -24,6 +24,7 @@ _FREE_BYTES_MIN = 512 << 20
 """Twice the size at which the log is compacted by default."""
 _CERTIFICATE_LEFT_MS_MIN = 15 * 60_000
 _FULL_SHARE = 0.9
+_PROTECTION_SHOWN_MS = 600_000
 _MAY_DIFFER = (
     *("node.*", "listen.*", "log.*", "storage.*", "data_dir", "processes", "*_file", "*.host"),
     *("*.advertise", "*.ca", "tls.cert", "tls.key", "http.public_url", "telemetry.start"),
@@ -58,6 +59,7 @@ def check_nodes(reports: Sequence[NodeReport], live: Sequence[int]) -> Iterator[
     for report in reports:
         if not report.error:
             yield from _resources(report.node_id, report.facts, is_older=report.is_older)
+    yield from _ended_protection(facts)
     yield from check_polling_room(facts)
     yield from check_polling_spread(facts)
     yield from _secrets(facts)
@@ -74,6 +76,18 @@ def check_withdrawn(reports: Sequence[NodeReport]) -> Iterator[Finding]:
     for node, facts in facts_of(reports).items():
         findings = _resources(node, facts, is_older=False)
         yield from (each for each in findings if each.check in WITHDRAWALS)
+
+
+def _ended_protection(facts: Facts) -> Iterator[Finding]:
+    periods = {
+        node: own.protection
+        for node, own in facts.items()
+        if own.HasField("protection") and own.protection.ended_ago_ms < _PROTECTION_SHOWN_MS
+    }
+    if periods and not any(own.status.sessions_protected for own in facts.values()):
+        ago = span(min(period.ended_ago_ms for period in periods.values()))
+        lasted = span(max(period.lasted_ms for period in periods.values()))
+        yield found("mass-expiry-ended", "advice", periods, ago=ago, lasted=lasted)
 
 
 def check_keys(facts: Facts) -> Iterator[Finding]:

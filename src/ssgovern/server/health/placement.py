@@ -17,7 +17,15 @@ def health_of(
 ) -> Health:
     """Rate a cluster by its status, and by the `others` findings from its nodes' facts."""
     if_good = f"all {status.shards_total} shards are served, in {copies_text(status)}"
-    return rated([*_check(status), *others], versions or {}, if_good)
+    # The facts may be older than the status, so the status decides which nodes are away.
+    reported = list(others)
+    rejected = {finding.nodes: finding for finding in reported if finding.check == "node-away"}
+    findings = [
+        rejected.get(finding.nodes, finding) if finding.check == "node-away" else finding
+        for finding in _check(status)
+    ]
+    findings += [finding for finding in reported if finding.check != "node-away"]
+    return rated(findings, versions or {}, if_good)
 
 
 def copies_text(status: ClusterStatus) -> str:

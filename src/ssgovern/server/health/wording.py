@@ -24,6 +24,82 @@ _BRING_BACK = Text(
 )
 _UNSERVED = Text("{shards} unavailable", "{n} 个分片没有主副本")
 _AWAY = Text("{nodes} away", "节点 {ids} 已失联")
+_REJECTIONS = {
+    "too-old": (
+        Text("it is too old", "版本过旧"),
+        Text(
+            "install the release that the other nodes run on {nodes}, and restart it.",
+            "请在节点 {ids} 上安装与其他节点相同的版本，然后重启。",
+        ),
+    ),
+    "too-new": (
+        Text("it is too new", "版本过新"),
+        Text(
+            "install the release that the other nodes run on {nodes}, and upgrade the cluster one"
+            " release at a time.",
+            "请在节点 {ids} 上安装与其他节点相同的版本，然后逐个版本升级集群。",
+        ),
+    ),
+    "lacks-package": (
+        Text("it lacks a package that the cluster uses", "缺少集群正在使用的软件包"),
+        Text(
+            "install the same packages on {nodes} as on the other nodes, and restart it.",
+            "请在节点 {ids} 上安装与其他节点相同的软件包，然后重启。",
+        ),
+    ),
+    "other-cluster": (
+        Text("it is configured for another cluster", "其配置指向另一个集群"),
+        Text(
+            "correct the cluster id and the seed addresses of {nodes}, and restart it.",
+            "请更正节点 {ids} 的集群 ID 和种子地址，然后重启。",
+        ),
+    ),
+    "stranger": (
+        Text("it has the data of another cluster", "其数据属于另一个集群"),
+        Text(
+            "start {nodes} with its own data directory, or with an empty one and a new id.",
+            "请用节点 {ids} 自己的数据目录启动它，或改用空目录和新的 ID。",
+        ),
+    ),
+    "id-taken": (
+        Text("its id belongs to another data directory", "其 ID 属于另一个数据目录"),
+        Text(
+            "check that the disk of {nodes} is mounted, and that no other node has this id. If its"
+            " data is lost, give it a new id and run `ss-govern cluster leave {ids}`.",
+            "请检查节点 {ids} 的磁盘是否已挂载，以及是否有其他节点使用此 ID。"
+            "如果数据已丢失，请换用新的 ID，并运行 `ss-govern cluster leave {ids}`。",
+        ),
+    ),
+    "id-retired": (
+        Text("its id has left the cluster", "其 ID 已退出集群"),
+        Text(
+            "stop that process, or give it an empty data directory and an id that was never used.",
+            "请停止该进程，或改用空的数据目录和从未用过的 ID。",
+        ),
+    ),
+    "copied": (
+        Text("another process has a copy of its data directory", "另一进程使用了其数据目录的副本"),
+        Text(
+            "stop one of the two processes. A node that has moved is accepted by itself.",
+            "请停止两个进程中的一个。如果节点只是迁移了地址，稍后会被自动接受。",
+        ),
+    ),
+    "name-taken": (
+        Text("another node has its name", "其名称已被其他节点使用"),
+        Text(
+            "change node.name of {nodes} and restart it, or let the other node leave the cluster.",
+            "请修改节点 {ids} 的 node.name 后重启，或让另一节点退出集群。",
+        ),
+    ),
+    "address-taken": (
+        Text("another node has its address", "其地址已被其他节点使用"),
+        Text(
+            "correct listen.advertise of {nodes}, and restart it.",
+            "请更正节点 {ids} 的 listen.advertise，然后重启。",
+        ),
+    ),
+}
+"""The reason and the remedy for each cause of a node's rejection."""
 _RENEW = Text(
     "replace the files of tls.cert and tls.key; nodes reload them without a restart.",
     "替换 tls.cert 和 tls.key 的文件；节点会自动重新加载，无需重启。",
@@ -184,6 +260,13 @@ WORDING = {
             "如果它不再回来：`ss-govern cluster leave {ids}`。",
         ),
     ),
+    **{
+        f"node-away.rejected.{cause}": (
+            Text(f"{{nodes}} is rejected because {why.en}", f"节点 {{ids}} 被拒绝加入：{why.zh}"),
+            remedy,
+        )
+        for cause, (why, remedy) in _REJECTIONS.items()
+    },
     "node-away.leaving": (
         _AWAY,
         Text(
@@ -203,6 +286,17 @@ WORDING = {
             "请启动它，或查看其日志。如果它不再回来，"
             "请替换：`ss-govern cluster candidates add NODE` 和 `remove {ids}`，然后"
             " `ss-govern cluster leave {ids}`。",
+        ),
+    ),
+    "mass-expiry-ended": (
+        Text(
+            "mass expiry protection ended {ago} ago on {nodes}, after {lasted}",
+            "节点 {ids} 的批量过期保护已于 {ago} 前结束，持续了 {lasted}",
+        ),
+        Text(
+            "many clients were silent or disconnected at once. If you did not stop them, check the"
+            " network between clients and nodes.",
+            "曾有大量客户端同时静默或断开。如果不是你停止了它们，请检查客户端与节点之间的网络。",
         ),
     ),
     "copies-missing": (

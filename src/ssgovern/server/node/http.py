@@ -21,6 +21,7 @@ from ssgovern.server.api.http.console.connection_guide import NodePorts
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.server.api.http.port.auth import Gate
+from ssgovern.server.api.http.port.priorities import priority_at_node
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.port.server import Bounds, HttpServer
 from ssgovern.server.components import NodeComponents
@@ -43,7 +44,7 @@ from ssgovern.server.node.node import Node
 from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
-from ssgovern.transport.admission import PacedAddresses, PortGate
+from ssgovern.transport.admission import PortGate
 from ssgovern.wire.pb import native_pb2
 
 
@@ -69,7 +70,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
     """Open the port. Raises ConfigError if the address cannot be bound."""
     config = whole.http
     cluster_client = node.cluster_client
-    backend = NodeBackend(node, cluster_client, runtime)
+    backend = NodeBackend(node, cluster_client, runtime, whole.node.id)
     reached = not all(map(is_loopback, config.hosts))
     outside = ProxySettings(config.public_url, config.trusted_proxies)
     gate = Gate(
@@ -97,7 +98,8 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
         node.descriptors,
         outside,
         front.body_bytes_max,
-        PortGate(node.admission, "the HTTP port", PacedAddresses()),
+        PortGate(node.admission, "the HTTP port"),
+        priority_of=priority_at_node,
     )
     front.context.watches.fit_into(server.bounds.connections_max)
     tls = node.tls
@@ -173,8 +175,11 @@ def _of_http(front: HttpApp, server: HttpServer) -> Families:
 class NodeBackend:
     """Adapts a node to the HTTP API's `server.api.http.backend.Backend` interface."""
 
-    def __init__(self, node: Node, cluster_client: ClusterClient, runtime: Runtime) -> None:
+    def __init__(
+        self, node: Node, cluster_client: ClusterClient, runtime: Runtime, node_id: int = 0
+    ) -> None:
         self._node = node
+        self.node_id = node_id
         self.cluster_client = cluster_client
         self.gateway = cluster_client
         """The name that older packages use."""

@@ -11,7 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+import math
+from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
 from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
@@ -20,7 +21,6 @@ from ssgovern import limits
 from ssgovern.compiled import HOT_PATH
 from ssgovern.components import installed
 from ssgovern.core.controller.access import AccessState
-from ssgovern.core.controller.state import NodesFenced, Record
 from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import SessionTable, SessionTiming
 from ssgovern.core.registry.state import ShardState
@@ -61,8 +61,9 @@ from ssgovern.server.node.health.monitor import HealthMonitor
 from ssgovern.server.node.lifecycle import Lifecycle, Run, RunContext
 from ssgovern.server.node.membership.cluster import ClusterMembership
 from ssgovern.server.node.membership.cluster_secrets import ClusterSecrets
+from ssgovern.server.node.membership.identity import FILE as IDENTITY_FILE
 from ssgovern.server.node.membership.identity import Identity, load_or_create
-from ssgovern.server.node.membership.metadata import Metadata
+from ssgovern.server.node.membership.metadata import Metadata, MetadataChange
 from ssgovern.server.node.membership.sole import SoleMembership
 from ssgovern.server.node.metrics.recent import RecentMetrics, replica_lags
 from ssgovern.server.node.older_hooks import run_older_hooks
@@ -95,6 +96,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("ssgovern.node")
 
 SESSION_TICK_MS = 250.0
+_SETTLING_S_MAX = 40.0
 _JOIN_POLL_S = 0.5
 _BRIEFLY = native_pb2.StatusRequest()
 
@@ -272,6 +274,8 @@ class Node:
         self._push_driver: PushDriver
         self._snapshot_driver: SnapshotDriver
         self._started_s = 0.0
+        self._has_served_before = False
+        self._live_nodes: set[NodeId] = set()
 
     def __repr__(self) -> str:
         return f"<Node {self._config.node.name} id={self._config.node.id}>"
@@ -345,6 +349,8 @@ class Node:
         client._session.before_call = before_forwarding
         client._session._nodes.warns_of_waiting = False
         client._session._nodes.spread.uses_home = False
+        # It follows for all of the node's clients, which have their own limits.
+        client._watches.watches_max = math.inf
         return client
 
     # --- recovery --------------------------------------------------------------------------
@@ -368,9 +374,11 @@ class Node:
         """Recover the data directory and assemble the node; return how many entries were found."""
         config = self._config
         root = self._open_disk(config.data_dir)
+        is_new = IDENTITY_FILE not in root.names()
         identity = await load_or_create(
             root, NodeId(config.node.id), self._runtime, clustered=config.is_clustered
         )
+        self._has_served_before = bool(identity.cluster_id) and not is_new
         if not config.is_clustered:
             await set_up_users(config, self.access, root, self._runtime)
         brought = access_cluster.begin(config, self.access, root, identity)
@@ -522,11 +530,14 @@ class Node:
             audit=self.audit,
             administer=self.access_commands.administer,
             descriptors=self.descriptors,
+            admission=self.admission,
         )
         self.server.observing.events.cluster = self.cluster_events
+        self.push.applied.min_positions.start = self.server.offloader.begin
         if cluster is not None:
             self._assemble_home(placement)
         self._assemble_port_loads()
+        self._assemble_absences()
         self._assemble_health()
 
     def _assemble_home(self, placement: ShardPlacement) -> None:
@@ -536,7 +547,6 @@ class Node:
             self.cluster_client,
             placement.keeps,
             self._push_driver.offer,
-            self.server.offloader.begin,
         )
         most = self._config.limits.followed_max
         self.home = self.server.home = Home(copies, self.fitness, self.server.subscribed, most)
@@ -550,16 +560,53 @@ class Node:
             self.not_ready,
         )
         self.overload.on_overload = self.port_loads.on_overload
+        self.admission.is_settling = self._is_settling
         if self.cluster is not None:
             self.cluster.on_port_load = self.port_loads.answer
-            self.metadata.record_listeners.append(self._on_records)
 
-    def _on_records(self, records: Sequence[Record]) -> None:
-        if any(isinstance(each.change, NodesFenced) for each in records):
+    def _is_settling(self) -> bool:
+        """After a restart, shards catch up and change primaries, and their clients must follow."""
+        state = self.metadata.state
+        return asyncio.get_running_loop().time() - self._started_s < _SETTLING_S_MAX and any(
+            row.in_flight or len(row.in_sync) < sum(map(state.is_live, row.holders))
+            for row in state.rows
+        )
+
+    def _assemble_absences(self) -> None:
+        absences, hold = self.push.applied.absences, self.registry.sessions.hold
+        backoff_ms = limits.AWAIT_APPLIED_BACKOFF_MS
+        absences.is_overloaded = lambda: (
+            hold.postpones(0.0, backoff_ms) or self.admission.has_turned_away(backoff_ms)
+        )
+        absences.is_unfit = lambda: bool(self.fitness.reason)
+        if self._has_served_before:
+            absences.doubt("restarted", self._started_s, math.inf)
+        self.metadata.listeners.append(self._doubt_lost_nodes)
+
+    def _doubt_lost_nodes(self, change: MetadataChange) -> None:
+        """Hold up waits when they stop asking a node, whose subscribers must move first."""
+        if not change.nodes_changed:
+            return
+        nodes, live_before = self.metadata.state.nodes, self._live_nodes
+        self._live_nodes = {node for node, row in nodes.items() if row.live}
+        if lost := live_before - self._live_nodes:
             pause_ms = limits.AWAIT_APPLIED_FENCED_MS
             if self.port_loads.is_another_polled:
-                pause_ms = limits.AWAIT_APPLIED_FENCED_POLLED_MS
-            self.push.applied.doubted_until_s = asyncio.get_running_loop().time() + pause_ms / 1000
+                # A removed node still runs, and keeps its starters until it learns of its removal.
+                is_removed = not lost <= nodes.keys()
+                pause_ms = (
+                    limits.AWAIT_APPLIED_RETURN_MS
+                    if is_removed
+                    else limits.AWAIT_APPLIED_FENCED_POLLED_MS
+                )
+            now_s = asyncio.get_running_loop().time()
+            self.push.applied.absences.doubt("node_lost", now_s, pause_ms)
+
+    def _await_earlier_subscribers(self) -> None:
+        """Begin the time in which they return, which they can only once all ports are open."""
+        if self._has_served_before:
+            self.push.applied.absences.end_doubt("restarted")
+            self.push.applied.absences.doubt("restarted", asyncio.get_running_loop().time())
 
     def _assemble_health(self) -> None:
         own = OwnFacts(
@@ -627,7 +674,7 @@ class Node:
             ]
             if self.home is not None:
                 tasks.append(group.create_task(self.home.run(), name="home"))
-            if self._config.http.port or self._config.protocols:
+            if self.cluster is not None or self._config.http.port or self._config.protocols:
                 tasks.append(group.create_task(self.port_loads.run(), name="port-loads"))
             snapshots = group.create_task(self._snapshot_driver.run(), name="snapshots")
             # Let the tasks start before the first message can arrive.
@@ -640,6 +687,7 @@ class Node:
                     self.admission.is_serving = True
                     await lifecycle.serve(address, protocols)
                     self._are_ports_open = True
+                    self._await_earlier_subscribers()
                     self._report_ready(*address, entries_found)
                     await self._stop.wait()
                     if self._failure is None:

@@ -167,7 +167,7 @@ def _context(
     keys: TicketKeys,
     start: Callable[[Coroutine[None, None, None], str], None],
 ) -> ProtocolContext:
-    backend = _PortBackend(node, node.cluster_client, runtime)
+    backend = _PortBackend(node, node.cluster_client, runtime, config.node.id)
     roles = config.protocols[name].anonymous_roles
     accepted = partial(keys.accepted, also_older=name == _ISSUED_OLDER_TICKETS)
     tickets = Tickets(

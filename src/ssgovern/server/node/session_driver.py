@@ -23,6 +23,8 @@ from ssgovern.wire.pb import log_pb2
 log = logging.getLogger("ssgovern.sessions")
 
 _USUAL_LATENESS_S = 0.002
+_PROTECTION_PAUSE_MS = 3_000
+"""Shorter pauses are not reported. A returning client is heard, disconnects, and is held again."""
 _TICKS_UNTIL_LOST = 20
 """Ticks between two scans for persistent instances whose retention time has expired."""
 
@@ -34,7 +36,8 @@ class SessionDriver:
         self._registry = registry
         self._tick_s = tick_ms / 1000.0
         self._loop = asyncio.get_running_loop()
-        self._protecting = False
+        self._protecting_ms: tuple[float, float] | None = None
+        """When the current protection first and last held a client back."""
         self.has_lease: Callable[[], bool] = lambda: True
         """Whether this node holds a lease for its shards."""
         self.on_tick: Callable[[float, float], None] = _ignore
@@ -87,16 +90,23 @@ class SessionDriver:
             self._end(session)
         if ending:
             log.info("%d sessions expired, %d are left", len(ending), len(sessions))
-        if bool(sessions.held) != self._protecting:
-            self._protecting = bool(sessions.held)
-            if self._protecting:
+        self._report_protection(now_ms)
+
+    def _report_protection(self, now_ms: float) -> None:
+        sessions = self._registry.sessions
+        first_ms, last_ms = self._protecting_ms or (now_ms, now_ms)
+        if sessions.held:
+            if self._protecting_ms is None:
+                scopes = ", ".join(sessions.hold.silence.silent_scopes())
                 log.warning(
-                    "protection: %d sessions would expire at once; they are held back in case a "
-                    "network cut them off (`ss-govern sessions` lists them)",
-                    sessions.held,
+                    "mass expiry protection has started: many clients %s; their instances stay "
+                    "listed in case a network cut them off (`ss-govern sessions` lists them)",
+                    f"of {scopes} fell silent" if scopes else "are gone at once",
                 )
-            else:
-                log.warning("protection has ended")
+            self._protecting_ms = first_ms, now_ms
+        elif now_ms - last_ms > _PROTECTION_PAUSE_MS:
+            self._protecting_ms, sessions.last_protection_ms = None, (first_ms, last_ms)
+            log.warning("mass expiry protection has ended after %.0f s", (last_ms - first_ms) / 1e3)
 
     def _end(self, session: ServerSession) -> None:
         connection = session.connection

@@ -6,16 +6,16 @@ report. It runs no task: the push driver calls `check_wait` and `request_reports
 local and in memory. The subscribers of the node's relay count too; see `relayed`.
 
 Invariants: a wait succeeds only if every reporting subscriber of this node has applied the
-position. That includes a subscriber that disconnected recently but still has a live session. A wait
-is answered exactly once, by its deadline. Memory is bounded per subscriber and in total; if a
-needed report was evicted, the service is pushed again.
+position, and no subscriber is missing (see `absences`). A wait is answered exactly once, by its
+deadline. Memory is bounded per subscriber and in total; if a needed report was evicted, the service
+is pushed again.
 """
 
 from __future__ import annotations
 
 import math
 from collections import OrderedDict
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import lru_cache
 from heapq import nsmallest
 from itertools import islice
@@ -27,6 +27,9 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.subscriptions import SubscriptionTable, Target
 from ssgovern.model import ORIGIN, LogPosition, ServiceKey, SessionId, shard_of
 from ssgovern.model.topics import UNVERSIONED, Usage, split_group
+from ssgovern.sdk.client.operating.delivery import CONFIRM_S
+from ssgovern.server.service.absences import Absences, Absentee
+from ssgovern.server.service.min_positions import READ_PAUSE_S, MinPosition, MinPositions
 from ssgovern.server.service.receiver import PushReceiver, SubscriberIdentity
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.server.service.relayed import (
@@ -73,25 +76,14 @@ class PushQueue(Protocol):
         """Push a service to a subscriber again, starting at `known`."""
 
 
-class _Departed(NamedTuple):
-    """A subscriber's subscriptions and applied positions at the time it disconnected."""
-
-    session_id: SessionId
-    client_name: str
-    address: str
-    targets: tuple[Target, ...]
-    applied: dict[ServiceKey, LogPosition]
-    until_s: float
-
-
 class _Laggards(NamedTuple):
     """The subscribers that have not applied a position."""
 
     connected: dict[PushReceiver, None]
-    departed: list[_Departed]
+    absent: list[Absentee]
 
     def __bool__(self) -> bool:
-        return bool(self.connected or self.departed)
+        return bool(self.connected or self.absent)
 
 
 class Wait:
@@ -101,6 +93,7 @@ class Wait:
         "answer",
         "began_s",
         "deadline_s",
+        "found",
         "is_over",
         "key",
         "laggards",
@@ -109,6 +102,7 @@ class Wait:
         "prompted",
         "relayed",
         "reported",
+        "sought",
         "target",
         "who",
     )
@@ -140,6 +134,10 @@ class Wait:
         The wait keeps this record itself, because the node may evict a subscriber's report from
         memory before the wait ends.
         """
+        self.sought: Collection[int] = ()
+        """The short ids of subscribers that other nodes miss."""
+        self.found: Collection[int] = ()
+        """The short ids of subscribers that have confirmed the position to some node."""
         self.relayed = RelayedWait(key)
         self.is_over = False
 
@@ -156,7 +154,6 @@ class AppliedPositions:
         self._waits: dict[ServiceKey, dict[Wait, None]] = {}
         self._shares: Shares[str] = Shares(limits.AWAIT_APPLIED_MAX)
         self._asking: dict[PushReceiver, None] = {}
-        self._departed: dict[PushReceiver, _Departed] = {}
         self._usages: dict[PushReceiver, dict[ServiceKey, Usage]] = {}
         """The version that each subscriber uses or has rejected, for topics that have versions.
 
@@ -167,8 +164,8 @@ class AppliedPositions:
         self._relays: dict[PushReceiver, None] = {}
         """The connections of nodes' relays, which are no subscribers themselves."""
         self.relay: Relay = NoRelay()
-        self.doubted_until_s = -math.inf
-        """Until then, the subscribers of a failed node may not have reached another one."""
+        self.absences = Absences(lambda session_id: registry.sessions.find(session_id) is not None)
+        self.min_positions = MinPositions(self.wake_waits)
         self.wake: Callable[[], None] = _nothing
         """Wakes the task that rechecks pending waits and asks subscribers for their positions."""
         self.on_delay: Callable[[float], None] = _ignore
@@ -184,7 +181,7 @@ class AppliedPositions:
 
     def __repr__(self) -> str:
         return (
-            f"<AppliedPositions waits={self.waits} departed={len(self._departed)} "
+            f"<AppliedPositions waits={self.waits} absent={len(self.absences)} "
             f"recent={len(self._recent)}>"
         )
 
@@ -286,23 +283,8 @@ class AppliedPositions:
         self._relays.pop(subscriber, None)
         self._asking.pop(subscriber, None)
         self._usages.pop(subscriber, None)
-        for departed in list(islice(self._departed, 64)):
-            if self._departed[departed].until_s > now_s:
-                break
-            del self._departed[departed]
-        followed = tuple(dict.fromkeys(targets))
-        if subscriber.applied is not None and followed:
-            who = subscriber.who
-            self._departed[subscriber] = _Departed(
-                who.session_id,
-                who.client_name,
-                who.address,
-                followed,
-                subscriber.applied,
-                now_s + limits.APPLIED_DEPARTED_MS / 1000.0,
-            )
-            if len(self._departed) > limits.CONNECTIONS_MAX:
-                del self._departed[next(iter(self._departed))]
+        if subscriber.applied is not None:
+            self.absences.on_closed(subscriber.who, targets, subscriber.applied, now_s)
         self.wake_waits()
 
     # --- waiting ---------------------------------------------------------------------------
@@ -348,12 +330,15 @@ class AppliedPositions:
         """
         if not wait.is_over and (self._is_applied(wait, now_s) or now_s >= wait.deadline_s):
             self._end(wait)
-            wait.answer(self._answer(wait, now_s))
+            response = self._answer(wait, now_s)
+            if response.applied:
+                # The wait counts only if all holders confirm it too, within `CONFIRM_S`.
+                minimum = MinPosition(wait.position, now_s + CONFIRM_S)
+                self.min_positions.require(wait.key, minimum, now_s)
+            wait.answer(response)
 
     def _end(self, wait: Wait) -> None:
         wait.is_over = True
-        if not self._registry.placement.holds(shard_of(*wait.key)):
-            self._push.relayed.on_waited(wait.key, wait.position)
         self._shares.release(wait.who)
         waits = self._waits[wait.key]
         del waits[wait]
@@ -363,18 +348,20 @@ class AppliedPositions:
     def _is_applied(self, wait: Wait, now_s: float) -> bool:
         """Whether all subscribers have applied the position; if not, prompt the lagging ones."""
         wait.began_s = min(wait.began_s, now_s)
-        if now_s < self.doubted_until_s:
-            wait.target = None
+        if wait.target is None:
+            wait.target = self._target(wait.key, wait.position)
+        is_held_up = wait.target is not None and wait.relayed.is_held_up(self.relay, wait.target)
+        is_copy_behind = wait.target is None or wait.relayed.target is None
+        # Usually the position is that of a change, whose push is about to reach the copy.
+        if is_copy_behind and now_s - wait.began_s >= READ_PAUSE_S:
+            self.min_positions.ensure_at_least(wait.key, MinPosition(wait.target or wait.position))
+        if wait.target is None:
             return False
-        if wait.target is None or self._push.relayed.is_awaited(wait.key):
-            wait.target = self._target(wait.key, wait.position, now_s - wait.began_s)
-            if wait.target is None:
-                return False
         laggards = wait.laggards
         if laggards is not None:
             self._forget_gone(wait.key, laggards)
-            laggards.departed[:] = self._still_away(laggards.departed, wait.key, now_s)
-        is_held_up = wait.relayed.is_held_up(self.relay, wait.target)
+            laggards.absent[:] = self._still_absent(laggards.absent, wait, now_s)
+        is_held_up |= bool(self.absences.doubts(now_s))
         if laggards is None or not (laggards or is_held_up):
             # Recompute before reporting success: subscribers may have come or gone meanwhile.
             laggards = wait.laggards = self._lacking(wait, now_s)
@@ -383,17 +370,18 @@ class AppliedPositions:
             self._rouse(wait, laggards, now_s)
         return not (laggards or is_held_up) and wait.relayed.is_applied(self.relay)
 
-    def _target(
-        self, key: ServiceKey, position: LogPosition, waited_s: float
-    ) -> LogPosition | None:
+    def _target(self, key: ServiceKey, position: LogPosition) -> LogPosition | None:
         """Return the position that a subscriber must report to satisfy a wait for `position`.
 
         If the service last changed before `position`, the result is the position of that change,
         because no later position was pushed for the service. Returns None if this node has not
         applied `position` yet.
         """
-        if self._push.relayed.covers(key):
-            return self._push.relayed.target(key, position, waited_s)
+        if self._push.relayed.covers(key) and self._push.subscriptions.has_audience(key):
+            copy = self._push.relayed.topic(key)
+            if copy is None or copy.position < position:
+                return None
+            return min(position, copy.last_change)
         if not self._registry.placement.holds(shard_of(*key)):
             return position
         state = self._registry.state_of(key)
@@ -413,42 +401,29 @@ class AppliedPositions:
             and each.applied.get(key, ORIGIN) < target
             and each not in wait.reported
         }
-        departed = [
-            each
-            for subscriber, each in self._departed.items()
-            if each.applied.get(key, ORIGIN) < target
-            and subscriber not in wait.reported
-            and any(_covers(followed, key) for followed in each.targets)
-        ]
-        return _Laggards(connected, self._still_away(departed, key, now_s))
+        absent = self.absences.lacking(key, target, now_s)
+        return _Laggards(connected, self._still_absent(absent, wait, now_s))
 
-    def _still_away(
-        self, departed: list[_Departed], key: ServiceKey, now_s: float
-    ) -> list[_Departed]:
-        """Return the disconnected subscribers that a wait must still count.
-
-        A subscriber counts if it disconnected recently, its session is alive, and it has not
-        resubscribed on this node.
-        """
-        if not departed:
-            return departed
+    def _still_absent(self, absent: list[Absentee], wait: Wait, now_s: float) -> list[Absentee]:
+        """Leave out the absentees that have returned, have confirmed elsewhere, or have expired."""
+        if not absent:
+            return absent
         # Build the set once: thousands of subscribers may have disconnected together.
-        back = {each.who.session_id for each in self._audience(key)}
-        find = self._registry.sessions.find
+        back = {receiver.who.session_id for receiver in (*self._audience(wait.key), *wait.reported)}
+        back.update(program.who.session_id for program in self.relay.subscribers_of(wait.key))
         return [
-            each
-            for each in departed
-            if now_s < each.until_s
-            and each.session_id not in back
-            and (session := find(each.session_id)) is not None
-            and not session.ended
+            absentee
+            for absentee in absent
+            if absentee.who.session_id not in back
+            and _short_id(absentee.who) not in wait.found
+            and self.absences.counts(absentee, now_s)
         ]
 
     def _forget_gone(self, key: ServiceKey, laggards: _Laggards) -> None:
         for subscriber in [each for each in laggards.connected if not self._follows(each, key)]:
             del laggards.connected[subscriber]
             # A subscriber that has disconnected is dropped here, but the wait still counts it,
-            # because `_lacking` finds it in `_departed`.
+            # because `_lacking` finds it in `absences`.
 
     def _audience(self, key: ServiceKey) -> list[PushReceiver]:
         audience, relays = self._push.subscriptions.audience(key), self._relays
@@ -520,25 +495,43 @@ class AppliedPositions:
         rejected = [
             each for each in audience if self._usage(each, key).rejected_revision >= awaited
         ]
-        named = limits.AWAIT_APPLIED_NAMED_MAX
+        named, sought_max = limits.AWAIT_APPLIED_NAMED_MAX, limits.AWAIT_APPLIED_SOUGHT_MAX
+        doubts, absent = self.absences.doubts(now_s), laggards.absent
         response = applied_pb2.AwaitAppliedResponse(
-            applied=not laggards and wait.target is not None,
-            lacking_total=len(laggards.connected) + len(laggards.departed),
+            applied=not laggards,
+            lacking_total=len(laggards.connected) + len(absent),
             silent_total=len(silent),
-            subscribers_total=len(audience) + len(laggards.departed),
-            node_lacks=wait.target is None,
+            subscribers_total=len(audience) + len(absent),
+            node_lacks=wait.target is None or bool(doubts),
+            doubts=sorted({*doubts, *(absentee.cause for absentee in absent)} - {"disconnected"}),
+            absent=[_short_id(absentee.who) for absentee in absent[:sought_max]],
+            found=[short_id for short_id in self._confirmed(wait) if short_id in wait.sought],
             rejected=[self._row(each, key, now_s) for each in rejected[:named]],
             rejected_total=len(rejected),
             unconfirmed_ports=self.unconfirmed_ports(key),
         )
         for each in islice(laggards.connected, named):
             response.lacking.append(self._row(each, key, now_s))
-        for gone in laggards.departed[: max(0, named - len(response.lacking))]:
-            response.lacking.append(_departed_row(gone, key))
+        for absentee in absent[: max(0, named - len(response.lacking))]:
+            response.lacking.append(
+                _row(absentee.who, Confirmation(absentee.position), None, now_s)
+            )
+            response.lacking[-1].disconnected = True
         for each in silent[:named]:
             response.silent.append(self._row(each, key, now_s))
         self._add_relayed(response, wait, now_s)
         return response
+
+    def _confirmed(self, wait: Wait) -> Iterator[int]:
+        """Yield the short ids of the subscribers that have confirmed, if the wait seeks any."""
+        if not wait.sought or wait.target is None:
+            return
+        for receiver in self._audience(wait.key):
+            if (receiver.applied or {}).get(wait.key, ORIGIN) >= wait.target:
+                yield _short_id(receiver.who)
+        for program in self.relay.subscribers_of(wait.key):
+            if (confirmed := program.confirmation(wait.key)) and not wait.relayed.lags(confirmed):
+                yield _short_id(program.who)
 
     def _add_relayed(
         self, response: applied_pb2.AwaitAppliedResponse, wait: Wait, now_s: float
@@ -690,21 +683,9 @@ def _relayed_row(
     return _row(subscriber.who, confirmed, subscriber.lagging_since_s, now_s)
 
 
-def _departed_row(gone: _Departed, key: ServiceKey) -> applied_pb2.ServiceSubscriber:
-    position = gone.applied.get(key, ORIGIN)
-    return applied_pb2.ServiceSubscriber(
-        session_id=gone.session_id,
-        client_name=gone.client_name,
-        address=gone.address,
-        says=True,
-        epoch=position.epoch,
-        revision=position.revision,
-        disconnected=True,
-    )
-
-
-def _covers(target: Target, key: ServiceKey) -> bool:
-    return target == key if isinstance(target, ServiceKey) else target.matches(key)
+def _short_id(who: SubscriberIdentity) -> int:
+    """Return enough of a session's id to recognise it, because a wait may seek thousands."""
+    return int.from_bytes(who.session_id[:8])
 
 
 def _nothing() -> None:

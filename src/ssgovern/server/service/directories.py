@@ -6,12 +6,15 @@ Invariant: a directory lists exactly the topics that have documents.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from itertools import islice
 
 from ssgovern.core.registry.directory import Directory
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.topics import TopicChange
-from ssgovern.model import ServiceKey
+from ssgovern.model import Pattern, Reach, ServiceKey
 from ssgovern.model.topics import split_group
+
+_NARROW_KEYS_MAX = 16
 
 
 class Directories:
@@ -31,6 +34,14 @@ class Directories:
     def like(self, group: str) -> Directory:
         """Return the directory that lists the keys of the capability to which `group` belongs."""
         return self._named(split_group(group)[0])
+
+    def is_narrow(self, pattern: Pattern, reach: Reach | None) -> bool:
+        """Whether a scan of a prefix is as cheap as a single read, as for one service's rules."""
+        if reach is not None or not (pattern.group and pattern.prefix):
+            return False
+        directory = self._by_name.get(split_group(pattern.group)[0])
+        matching = () if directory is None else directory.matching(pattern)
+        return next(islice(matching, _NARROW_KEYS_MAX, None), None) is None
 
     def replace(self, before: ShardState, state: ShardState) -> None:
         """Update the directories when a shard's state is replaced."""

@@ -70,8 +70,8 @@ class Leases:
         return f"<Leases renewals={self.renewals}>"
 
     def __len__(self) -> int:
-        """Return the number of leases, summed over all shards on each call."""
-        return sum(self._table.counts.leases_per_shard)
+        """Return the number of leases."""
+        return self._table.counts.leases
 
     # --- requests --------------------------------------------------------------------------
 
@@ -122,7 +122,7 @@ class Leases:
         for renewal in request.renewals:
             result = response.results.add()
             try:
-                ttl_ms = self._renew(renewal, now_ms, reach)
+                ttl_ms = self._renew(request, renewal, now_ms, reach)
             except SsGovernError as error:
                 result.error.CopyFrom(error_to_wire(error))
             else:
@@ -130,7 +130,13 @@ class Leases:
         self.renewals += len(request.renewals)
         return response
 
-    def _renew(self, renewal: native_pb2.Renewal, now_ms: float, reach: Reach | None) -> int:
+    def _renew(
+        self,
+        request: native_pb2.RenewRequest,
+        renewal: native_pb2.Renewal,
+        now_ms: float,
+        reach: Reach | None,
+    ) -> int:
         key = validation.service_key(renewal.service)
         lease_id = validation.lease_id(renewal.session_id, renewal.session_secret)
         shard = shard_of(*key)
@@ -144,7 +150,9 @@ class Leases:
         if lease is not None:
             # Renew before checking that the shard is available. A lease that is renewed on time
             # then survives a period in which its shard is unavailable.
-            self._table.renew(lease, now_ms)
+            self._table.on_renewal(
+                lease, now_ms, request.via_node, is_of_connection=request.is_of_connections
+            )
         self._registry.placement.check_read(shard, replica_too=False)
         if lease is None or self._maybe_forget(lease, self._registry.state_at(shard)):
             return 0

@@ -19,6 +19,7 @@ from ssgovern import limits
 from ssgovern.core.registry.entries import NO_SESSION, Service
 from ssgovern.core.registry.events import RecentEvents
 from ssgovern.core.registry.sessions import Connection, ServerSession, SessionTable, shards_of
+from ssgovern.core.registry.silence import ClientOrigin, origin_of
 from ssgovern.core.registry.state import ShardState
 from ssgovern.core.registry.topics import TopicChange
 from ssgovern.core.replication.proposals import Proposal, Waiter
@@ -170,6 +171,7 @@ class RegistryService:
         self.claimed_ms: dict[ShardId, float] = {}
         """When this node last became the primary of each shard."""
         self.sessions = sessions
+        sessions.describe = self._origin_of
         self.leases = Leases(self)
         self.events = RecentEvents()
         for state in states:
@@ -572,6 +574,18 @@ class RegistryService:
             if missing:
                 response.missing.add(service=each.service, instance_ids=missing)
         return response
+
+    def _origin_of(self, session: ServerSession) -> ClientOrigin | None:
+        """Return where a session's client runs, going by its first instance."""
+        for shard in shards_of(session.shards):
+            for entry in self._states[shard].owned.get(session.id, ()):
+                instance = model_pb2.Instance.FromString(entry.encoded)
+                if session.is_lease:
+                    way = "connection" if session.is_of_connection else "lease"
+                    return origin_of(entry.key, instance, way, session.via_node)
+                origin = origin_of(entry.key, instance, "session", self.sessions.hold.silence.node)
+                return origin._replace(program=session.id.hex())
+        return None
 
     def _may_end(self, session_id: SessionId, shard: ShardId, reason: log_pb2.SessionEnd) -> bool:
         """Whether a session's end can be proposed in a shard now.

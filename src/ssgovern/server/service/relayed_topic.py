@@ -26,15 +26,13 @@ class EncodedDocument(NamedTuple):
 class RelayedTopic(Topic[EncodedDocument]):
     """The documents of a topic at `position`. They last changed at `revision`, or before."""
 
-    __slots__ = ("_snapshot", "companions", "position", "read_s")
+    __slots__ = ("_snapshot", "companions", "position")
 
     def __init__(self, key: ServiceKey) -> None:
         super().__init__(key)
         self.position = ORIGIN
         """That of the last message with documents, so that `companions` holds at it."""
         self.companions: native_pb2.Companions | None = None
-        self.read_s = 0.0
-        """When the last read from a holder began."""
         self._snapshot: list[bytes] | None = None
 
     def __repr__(self) -> str:
@@ -115,15 +113,6 @@ class RelayedTopics(Protocol):
     def topic(self, key: ServiceKey) -> RelayedTopic | None:
         """Return the copy of a topic that is passed on."""
 
-    def is_awaited(self, key: ServiceKey) -> bool:
-        """Whether a client waits for its subscription, and may meanwhile use an older state."""
-
-    def target(self, key: ServiceKey, position: LogPosition, waited_s: float) -> LogPosition | None:
-        """Return what a subscriber must report for a wait; None while the copy may lack it."""
-
-    def on_waited(self, key: ServiceKey, position: LogPosition) -> None:
-        """Note that the node has answered a wait, so later subscribers must get that position."""
-
 
 class NoRelayedTopics:
     """The relayed topics of a node without peers."""
@@ -135,14 +124,3 @@ class NoRelayedTopics:
     def topic(self, key: ServiceKey) -> RelayedTopic | None:
         """Return None."""
         return None
-
-    def is_awaited(self, key: ServiceKey) -> bool:
-        """Return False."""
-        return False
-
-    def target(self, key: ServiceKey, position: LogPosition, waited_s: float) -> LogPosition | None:
-        """Return the position itself."""
-        return position
-
-    def on_waited(self, key: ServiceKey, position: LogPosition) -> None:
-        """Do nothing."""

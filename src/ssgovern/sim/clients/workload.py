@@ -22,7 +22,7 @@ from ssgovern.sdk.client.registering.registration import Registration
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.node.node import Node
 from ssgovern.sim.judges.claims import Claims
-from ssgovern.sim.judges.delivery import check_delivered
+from ssgovern.sim.judges.delivery import check_delivered, check_no_client_missed
 from ssgovern.sim.judges.followers import (
     SubscriptionJudge,
     check_list,
@@ -76,6 +76,8 @@ class Stage:
         self.services = services
         self.change_client = change_client
         """A hook through which a planted bug modifies each SDK client before it is used."""
+        self.are_clients_undisturbed = False
+        """Whether no client is ever paused or loses its network."""
         self.is_writing = True
         self.is_calm = False
         """Whether fault injection has ended."""
@@ -379,6 +381,9 @@ class Life:
         assert release.gone is not None, "`release` always waits for the removal"
         stage.delivered += release.gone.complete
         check_delivered(self.checker, self.registry, release.gone, stage.nodes(), stage.lives)
+        if stage.are_clients_undisturbed:
+            stage.counts["waits judged by clients"] += release.gone.complete
+            check_no_client_missed(self.checker, release.gone, stage.lives)
         return release.removed
 
     async def _update(self) -> None:

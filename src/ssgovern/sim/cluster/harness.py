@@ -166,6 +166,7 @@ class ClusterRun:
         )
         self.checker.is_held = self._stage.is_held
         self._stage.nodes = self._running
+        self._stage.are_clients_undisturbed = scenario.are_clients_undisturbed
         self._clients = [
             world.process(plan.name, self._client_main(plan), clock_rate=plan.clock_rate)
             for plan in scenario.clients

@@ -8,16 +8,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from ssgovern.model import ORIGIN, LogPosition, ServiceKey
+from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.sdk.client.connecting.spread import Spread
 from ssgovern.sdk.client.following.feeds import Feeder
 from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.operating import delivery
-from ssgovern.server.api.home.copies import HomeCopies
 from ssgovern.server.api.home.requests import Home
 from ssgovern.server.node.node import Node
+from ssgovern.server.service.absences import Absences
+from ssgovern.server.service.applied import AppliedPositions
 from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.min_positions import MinPositions
 from ssgovern.server.service.relayed_topic import RelayedTopic
 from ssgovern.sim.taps import Method, Taps
 
@@ -34,26 +36,29 @@ def never_interrupts(taps: Taps) -> None:
 def wait_trusts_the_copy(taps: Taps) -> None:
     """A wait succeeds once subscribers have the home's copy, although that lags."""
 
-    def target(copies: HomeCopies, key: ServiceKey, *_: object) -> LogPosition:
-        topic = copies.topic(key)
-        return ORIGIN if topic is None else topic.last_change
+    def make(target: Method) -> object:
+        def trusting(applied: AppliedPositions, key: ServiceKey, position: LogPosition) -> object:
+            copy = applied._push.relayed.topic(key)
+            return target(applied, key, position) if copy is None else copy.last_change
 
-    taps.replace(HomeCopies, "target", lambda _: target)
+        return trusting
+
+    taps.replace(AppliedPositions, "_target", make)
 
 
 def wait_ignores_held(taps: Taps) -> None:
     """A wait does not count a client whose subscription is waiting for its copy."""
-    _ignore(taps, HomeCopies, "is_awaited", result=False)
+    _ignore(taps, Absences, "add")
 
 
 def wait_ends_at_the_fence(taps: Taps) -> None:
     """A wait succeeds as soon as a home is fenced, before its clients have reached other nodes."""
-    _ignore(taps, Node, "_on_records")
+    _ignore(taps, Node, "_doubt_lost_nodes")
 
 
 def forgets_waits(taps: Taps) -> None:
     """After it has confirmed a position, a home gives a new subscriber an older copy."""
-    _ignore(taps, HomeCopies, "on_waited")
+    _ignore(taps, MinPositions, "require")
 
 
 def never_reads(taps: Taps) -> None:
@@ -62,7 +67,7 @@ def never_reads(taps: Taps) -> None:
     async def nothing(*_: object) -> bytes:
         return b""
 
-    taps.replace(HomeCopies, "_ask_holder", lambda _: nothing)
+    taps.replace(MinPositions, "_ask_holder", lambda _: nothing)
 
 
 def passes_net_changes(taps: Taps) -> None:

@@ -183,6 +183,20 @@ class ClusterScenario:
         is_drawn = not (self.lasting or self.is_scripted or self.is_one_node)
         return is_drawn and self.loss == 0.0 and not set(self.faults) & set(suspects)
 
+    @property
+    def are_clients_undisturbed(self) -> bool:
+        """Whether every running client can always reach every running node."""
+        is_drawn = not (self.lasting or self.is_scripted)
+        of_one_node = (
+            "pause_any",
+            "client_one_way",
+            "client_isolate",
+            "isolate_fully",
+            "client_slow_link",
+        )
+        suspects = {*NETWORK_FAULTS, "client_pause", *of_one_node}
+        return is_drawn and self.loss == 0.0 and not suspects.intersection(self.faults)
+
     def __str__(self) -> str:
         server = self.nodes[0].server
         kinds: dict[str, int] = {}

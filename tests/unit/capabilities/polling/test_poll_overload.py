@@ -38,7 +38,8 @@ def test_retries_are_not_read_until_their_turn() -> None:
         await asyncio.sleep(6)
         assert statuses == [200] * 20
         assert 20 < cluster.programs_at(1) < 100
-        assert not [each.refusals for each in fleet if each.refusals]
+        unread = "503 this server is overloaded, and admits clients slowly: try again"
+        assert {refusal for program in fleet for refusal in program.refusals} == {unread}
         delays.pop()
         await until(lambda: all(each.is_served for each in fleet), 5)
 
@@ -71,11 +72,11 @@ def test_further_instances_wait_longer_in_an_overload() -> None:
         program = await Poller("web", 1, "orders").catch_up()
         cluster.start(program)
         await asyncio.sleep(0.1)
-        admission.behind_s = await cluster.in_node(1, _now_s())
+        admission.behind_s = await cluster.in_node(1, _now_s()) + 15
         await admin.register("orders", host="h", port=2)
-        await asyncio.sleep(3)
+        await asyncio.sleep(14)
         assert program.ids("orders") == ["h:1"]
-        await until(lambda: len(program.ids("orders")) == 2, 2)
+        await until(lambda: len(program.ids("orders")) == 2, 1)
         await first.deregister()
         await until(lambda: program.ids("orders") == ["h:2"], 0.1)
         await asyncio.sleep(10)
@@ -96,7 +97,7 @@ def test_a_node_that_does_not_serve_reads_few_retries() -> None:
         await asyncio.sleep(0.1)
         cluster.start(*(Poller(f"web-{n}", 1, "orders") for n in range(400)))
         await asyncio.sleep(2.5)
-        assert 50 < cluster.programs_at(1) <= 250
+        assert 20 < cluster.programs_at(1) <= 90
         assert not node.overload.recent()
 
     with_polled_cluster(body)

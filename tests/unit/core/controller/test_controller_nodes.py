@@ -9,7 +9,7 @@ import pytest
 from tame import MakeCluster
 
 from ssgovern.core.controller.controller import Controller
-from ssgovern.core.controller.nodes import NodeRegistration
+from ssgovern.core.controller.nodes import NodeRegistration, RejectionCause
 from ssgovern.core.controller.requests import ChangeSettings, Leave, Stay
 from ssgovern.core.controller.state import (
     FORMAT_VERSION,
@@ -29,7 +29,11 @@ from ssgovern.errors import (
     UnsupportedVersionError,
 )
 from ssgovern.model import NodeId, ShardId
+from ssgovern.server.health.causes import rejections
+from ssgovern.server.health.wording import WORDING
 from ssgovern.sim.cores.controller_scale import CLUSTER, TameCluster, decide_one
+from ssgovern.transport.refusals import Refusals
+from ssgovern.wire.pb.health_pb2 import MachineFacts, NodeFacts
 from ssgovern.wire.records import APPLY_VERSION
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
@@ -120,6 +124,25 @@ def test_invalid_registrations_are_rejected(name: str, make_cluster: MakeCluster
     asked = replace(registration(cluster, TWO), **fields)
     with pytest.raises(kind, match=words):
         cluster.decide(asked)
+
+
+@pytest.mark.parametrize("name", [name for name in REFUSED if name != "no id"])
+def test_a_rejection_becomes_a_finding_with_a_remedy(name: str, make_cluster: MakeCluster) -> None:
+    """The health rating can name each reason for a rejection, in both languages."""
+    cluster, refusals = make_cluster(3), Refusals(lambda: 0)
+    with pytest.raises(SsGovernError) as error:
+        cluster.decide(replace(registration(cluster, TWO), **REFUSED[name][0]))
+    refusals.note(TWO, error.value)
+    machine = MachineFacts(rejected_nodes=refusals.recent(), rejected_causes=refusals.causes())
+    finding = rejections({ONE: NodeFacts(machine=machine)})[TWO]
+    assert finding.problem.startswith("node 2 is rejected because ")
+    assert error.value.message in finding.detail
+    assert finding.said("zh") != finding.said("en")
+
+
+def test_every_cause_of_a_rejection_has_a_wording() -> None:
+    """A new cause cannot show as only "away"."""
+    assert all(f"node-away.rejected.{cause}" in WORDING for cause in RejectionCause)
 
 
 def test_a_node_that_moved_is_let_in_when_the_old_address_is_silent(

@@ -89,32 +89,31 @@ def test_a_stall_of_the_node_is_not_held_against_a_lease(table: SessionTable) ->
 
 
 def test_leases_are_counted_among_the_sessions_of_a_shard(table: SessionTable) -> None:
-    """Per-shard counts of sessions and leases follow claims, releases and expiry."""
+    """The counts of sessions and leases follow claims, releases and expiry."""
     lease = table.open_lease(session_of("l"), 0.0, 10_000)
     other = table.open_lease(session_of("m"), 0.0, 10_000)
     session = table.open(session_of("s"), 0.0)
     for each in (lease, other, session):
         table.claim(each, 0b1)
-    assert (table.counts.per_shard[0], table.counts.leases_per_shard[0]) == (3, 2)
+    assert (table.counts.per_shard[0], table.counts.leases) == (3, 2)
     table.end(other)
-    assert (table.counts.per_shard[0], table.counts.leases_per_shard[0]) == (2, 1)
+    assert (table.counts.per_shard[0], table.counts.leases) == (2, 1)
     assert table.unclaim_all(0b1) == 2
-    assert (table.counts.per_shard[0], table.counts.leases_per_shard[0]) == (0, 0)
+    assert (table.counts.per_shard[0], table.counts.leases) == (0, 0)
 
 
 # --- protection ---------------------------------------------------------------------------
 
 
 def test_leases_cut_off_at_one_moment_are_held() -> None:
-    """If all leases stop renewing at staggered times, at most the protection share expires."""
+    """If all leases stop renewing at staggered times, none expires."""
     table = protected(hold_ms=60_000)
     table.tick(0.0)
     for number in range(40):
         lease = table.open_lease(session_of(f"l{number}"), 500.0 * number, 30_000)
         table.claim(lease, 0b1)
     ended_leases = run(table, 0.0, 60_000)
-    assert len(ended_leases) <= 20
-    assert table.held == 40 - len(ended_leases)
+    assert (ended_leases, table.held) == ([], 40)
     table.validate()
 
 

@@ -256,16 +256,15 @@ def test_few_sessions_are_not_protected() -> None:
     assert len(clock.run(5500)) == 3
 
 
-def test_protection_is_per_shard() -> None:
-    """A session that owns nothing in the protected shard ends on time."""
+def test_protection_covers_all_shards_but_only_owners() -> None:
+    """A mass silence protects the owners of every shard, and no session that owns nothing."""
     table = protected()
     clock = Clock(table)
     table.tick(0.0)
-    for n in range(8):
-        table.open(session_of(str(n)), 0.0, shards=0b01)
-    outside = table.open(session_of("outside"), 0.0, shards=0b10)
+    for shard in range(8):
+        table.open(session_of(str(shard)), 0.0, shards=1 << shard)
     nothing = table.open(session_of("nothing"), 0.0)
-    assert clock.run(5500) == [outside, nothing]
+    assert clock.run(5500) == [nothing]
     assert table.held == 8
     table.validate()
 
@@ -278,6 +277,5 @@ def test_protection_sees_through_the_spread_of_heartbeats() -> None:
     for n in range(100):
         table.open(session_of(str(n)), 10.0 * n, shards=1)
     clock.run(12_000)
-    assert len(clock.ended) <= 50
-    assert table.held >= 50
+    assert (clock.ended, table.held) == ([], 100)
     table.validate()

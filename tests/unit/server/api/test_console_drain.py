@@ -5,11 +5,12 @@ from __future__ import annotations
 from pathlib import Path
 
 import httpx
+import pytest
 from support.foreign import Served, with_protocols
 from support.ports import free_port
 from support.web import Site, in_loop
 
-from ssgovern.sdk.client.operating.subscribers import Subscriber
+from ssgovern.sdk.client.operating.subscribers import Doubt, Subscriber
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
 
@@ -43,12 +44,36 @@ def test_an_unconfirmed_instance_is_not_counted_as_drained() -> None:
     site = Site()
     site.register("a")
     site.cluster_client.lacking = (Subscriber("07", "slow", "10.0.0.9:1", 2, True, None, 0.5),)
+    told = _drain(site)
+    assert told.startswith("0 drained; a is out of service; subscribers that have not confirmed")
 
+
+@pytest.mark.parametrize(
+    ("cause", "words"),
+    [
+        ("restarted", "has just restarted"),
+        ("node_lost", "has just failed or left"),
+        ("moving", "has sent subscribers away"),
+        ("full", "is full"),
+        ("overloaded", "overloaded"),
+        ("of a later release", "not every node has confirmed"),
+    ],
+)
+def test_a_drain_says_why_subscribers_may_be_missing(cause: str, words: str) -> None:
+    """An instance is not reported as drained while a node has a doubt."""
+    site = Site()
+    site.register("a")
+    site.cluster_client.doubts = (Doubt(2, cause),)
+    told = _drain(site)
+    assert told.startswith("0 drained")
+    assert words in told
+
+
+def _drain(site: Site) -> str:
     async def drain() -> httpx.Response:
         transport = httpx.ASGITransport(HttpApp(site, (), Console(site, lambda: 1_000)))
         async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as console:
             path = "/do/services/prod/default/orders/drain"
             return await console.post(path, data={"id": "a"}, headers=OURS)
 
-    told = in_loop(drain).json()["told"]
-    assert told.startswith("0 drained; a is out of service; subscribers that have not confirmed")
+    return str(in_loop(drain).json()["told"])

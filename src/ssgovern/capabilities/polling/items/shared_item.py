@@ -146,7 +146,7 @@ class SharedItem(SharedCopy):
             if self._watch.error is not None:
                 return
             self._decode()
-            await asyncio.sleep(self.context.pause_s(self))
+            await self.context.min_positions.until_complete(self.covers)
             self.is_loaded = True
         while lacking := next(filter(_lacks_content, self._versions), None):
             await self._fetch(lacking)

@@ -224,8 +224,8 @@ class SharedService(SharedCopy):
                 await feed.has_arrived.wait()
                 pairing.step()
                 await pairing.has_passed.wait()
+                await self.context.min_positions.until_complete(self.covers)
                 self._running_trials = None
-                await asyncio.sleep(self.context.pause_s(self))
                 self.is_loaded = True
                 self._wake()
                 await asyncio.get_running_loop().create_future()

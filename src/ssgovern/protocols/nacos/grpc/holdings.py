@@ -16,6 +16,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+from ssgovern.core.registry.silence import ClientOrigin, Silence, origin_of
 from ssgovern.errors import (
     DeadlineExceededError,
     LimitExceededError,
@@ -41,6 +42,8 @@ _LIFETIME, _PYTHON_LIFETIME = Lifetime(0, 40_000), Lifetime(0, 60_000)
 """How long an instance's lease lasts without renewal. It covers the time that a client needs to
 notice that its node is dead, plus the grace period.
 """
+_LATE_AFTER_MS = 11_000
+"""Every 5 s, a client sends a health check if it has been idle for 5 s."""
 _CUT_CONNECTIONS_MIN, _CUT_WITHIN_S = 10, 2.0
 CUT_GRACE_S = 30.0
 """The grace period if most connections end at once. A balancer has then cut them, and their clients
@@ -152,6 +155,7 @@ class _Holder:
         self._context = context
         self._writer = context.instance_writer
         self._session = session
+        self.origin: ClientOrigin | None = None
         self.lifetime = _PYTHON_LIFETIME if session.is_python else _LIFETIME
         self._count = 0
         """The number of instances across all services."""
@@ -199,6 +203,8 @@ class _Holder:
             raise
         self._count += instance.id not in published.instances
         published.instances[instance.id] = encoded
+        if self.origin is None:
+            self.origin = origin_of(key, instance, "connection", self._writer.hold.silence.node)
         if before is not None:
             await _take_over(self._context, self._session, published.caller, key, before)
 
@@ -220,6 +226,10 @@ class _Holder:
                 del self.services[key]
 
     # --- LeaseHolder -----------------------------------------------------------------------
+
+    def silence(self, now_s: float) -> Silence:
+        closed_after_ms = limits.NACOS_IDLE_MS + limits.NACOS_ACKNOWLEDGE_MS
+        return Silence((now_s - self._session.heard_s) * 1000.0, _LATE_AFTER_MS, closed_after_ms)
 
     def leases(self) -> Iterator[LeaseName]:
         for key, published in list(self.services.items()):

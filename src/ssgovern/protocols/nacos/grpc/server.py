@@ -310,7 +310,7 @@ class GrpcConnection(TcpConnection):
                 if self.session is not None:
                     # Count only calls as signs of life, because gRPC answers pings even if the
                     # application hangs.
-                    self._received_s = self._grpc.loop.time()
+                    self._received_s = self.session.heard_s = self._grpc.loop.time()
                 if call.path == _STREAM:
                     self._on_stream(call, message)
                 elif call not in self._answering and call.status is None:

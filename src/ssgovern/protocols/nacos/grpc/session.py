@@ -68,6 +68,8 @@ class NacosSession:
         """When to look again for the application of a client that has no name."""
         self.attention = Attention()
         self.is_open = True
+        self.heard_s = 0.0
+        """When the client last made a call."""
         self.has_left = False
         """Whether the client has ended its stream in order, as it does when it shuts down."""
         self.was_sent_away = False

@@ -26,10 +26,11 @@ class Backoff:
     def __repr__(self) -> str:
         return f"<Backoff next<={self._pause_s:g}s most={self._most_s:g}s>"
 
-    def next_pause_s(self) -> float:
-        """Return the next pause and lengthen the one after it."""
-        pause_s = self._pause_s
-        self._pause_s = min(self._most_s, pause_s * self._factor)
+    def next_pause_s(self, most_s: float | None = None) -> float:
+        """Return the next pause and lengthen the one after it. `most_s` replaces the maximum."""
+        most_s = most_s or self._most_s
+        pause_s = min(most_s, self._pause_s)
+        self._pause_s = pause_s * self._factor
         return self._rng.uniform(pause_s / 2, pause_s)
 
     def reset(self) -> None:

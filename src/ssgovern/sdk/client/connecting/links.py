@@ -23,6 +23,7 @@ from typing import Protocol, TypeVar
 from google.protobuf.message import Message
 
 from ssgovern.errors import (
+    Cause,
     ClosedError,
     DeadlineExceededError,
     InvalidArgumentError,
@@ -60,6 +61,8 @@ STABLE_AFTER_S = 3.0
 """A connection that lasts this long resets the backoff."""
 REDIAL_FIRST_S = 0.1
 REDIAL_MOST_S = 3.0
+OVERLOADED_REDIAL_MOST_S = 8.0
+"""The longest pause after a node has turned this client away. The node keeps sessions for 10 s."""
 LED_SPREAD_S = 0.5
 """The longest random delay before dialling a node that has just become a primary.
 
@@ -274,6 +277,8 @@ class NodeLinks:
 
         Each value is the node that was expected there, and the connection of the latest hello.
         """
+        self._overloaded: set[Address] = set()
+        """The addresses at which the last attempt was turned away by an overloaded node."""
         self.by_node: dict[NodeId, NodeLink] = {}
 
     def __repr__(self) -> str:
@@ -360,7 +365,18 @@ class NodeLinks:
                 number = (number + 1) % len(addresses)
                 tried += 1
             if tried % len(addresses) == 0:
-                await self._sleep(backoff.next_pause_s())
+                await self._sleep(self._redial_pause_s(backoff, addresses))
+
+    def _redial_pause_s(self, backoff: Backoff, addresses: list[Address]) -> float:
+        is_overloaded = not self._overloaded.isdisjoint(addresses)
+        return backoff.next_pause_s(OVERLOADED_REDIAL_MOST_S if is_overloaded else None)
+
+    def _on_unreachable(
+        self, link: NodeLink | None, address: Address, cause: SsGovernError
+    ) -> None:
+        if cause.fields.get("cause") == Cause.OVERLOADED:
+            self._overloaded.add(address)
+        self._owner.on_unreachable(link, address, cause)
 
     def _is_dialled(self, address: Address) -> bool:
         """Whether another task is already dialling this address."""
@@ -406,7 +422,7 @@ class NodeLinks:
         The backoff may have grown longer than the session's TTL while the node was down. A session
         expires unless it reaches its new primary within that TTL.
         """
-        if not await link.leads.wait(backoff.next_pause_s()):
+        if not await link.leads.wait(self._redial_pause_s(backoff, self._owner.addresses_of(link))):
             return
         link.leads.clear()
         backoff.reset()
@@ -417,8 +433,8 @@ class NodeLinks:
 
         Return whether the connection stayed ready for at least `STABLE_AFTER_S`.
         """
-        owner = self._owner
-        forwarder = _PushForwarder(owner)
+        forwarder = _PushForwarder(self._owner)
+        self._overloaded.discard(address)
         try:
             channel = await open_channel(
                 address.host,
@@ -428,7 +444,7 @@ class NodeLinks:
                 tls=self._tls,
             )
         except UnavailableError as error:
-            owner.on_unreachable(expected, address, with_origin(error, self._tls))
+            self._on_unreachable(expected, address, with_origin(error, self._tls))
             return False
         if self._closing.is_set():
             channel.abort()
@@ -468,7 +484,7 @@ class NodeLinks:
             ended = cause or ClosedError("the client was closed")
             channel.fail(ended)
             if link is None:
-                owner.on_unreachable(expected, address, channel.cause or ended)
+                self._on_unreachable(expected, address, channel.cause or ended)
             elif link.open is channel:
                 link.lost_s = asyncio.get_running_loop().time()
                 lasted = link.ready is channel and link.lost_s - link.ready_s >= STABLE_AFTER_S

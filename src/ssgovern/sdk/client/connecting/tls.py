@@ -14,6 +14,7 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from ssgovern.errors import Cause, InvalidArgumentError, UnavailableError
+from ssgovern.transport.priority import mark_as_urgent
 from ssgovern.transport.tls import TlsDialler, Trust
 from ssgovern.transport.tls_context import Marks, OwnCertificate, dialling_context, marks_of
 
@@ -84,7 +85,7 @@ def _dialler_of_environment() -> FileDialler | None:
 
 def with_origin(error: UnavailableError, dialler: TlsDialler | None) -> UnavailableError:
     """Name the variables that have turned TLS on in the error of a failed handshake."""
-    is_of_tls = error.fields.get("cause", Cause.SILENT) != Cause.SILENT
+    is_of_tls = error.fields.get("cause") in (Cause.TLS, Cause.EXPIRED)
     if is_of_tls and isinstance(dialler, FileDialler) and dialler.origin:
         return UnavailableError(f"{error.message} ({dialler.origin})", **error.fields)
     return error
@@ -93,7 +94,9 @@ def with_origin(error: UnavailableError, dialler: TlsDialler | None) -> Unavaila
 class FileDialler:
     """Dials with the current contents of the files that a `Tls` names."""
 
-    def __init__(self, tls: Tls, origin: str = "") -> None:
+    def __init__(self, tls: Tls, origin: str = "", *, is_urgent: bool = False) -> None:
+        """With `is_urgent`, an overloaded node admits the connections before those of programs."""
+        self._is_urgent = is_urgent
         self.origin = origin
         """For messages, the variables that the settings come from."""
         self._tls = tls
@@ -103,7 +106,7 @@ class FileDialler:
             path for path in (self._ca, *(self._own_certificate or ())) if path is not None
         ]
         self._marks: Marks = marks_of(self._paths)
-        self._context = dialling_context(self._ca, self._own_certificate)
+        self._context = self._load()
 
     def __repr__(self) -> str:
         return f"<FileDialler {self._tls}>"
@@ -114,10 +117,14 @@ class FileDialler:
         if marks != self._marks:
             self._marks = marks
             try:
-                self._context = dialling_context(self._ca, self._own_certificate)
+                self._context = self._load()
             except InvalidArgumentError as error:
                 _logger.warning("cannot reload the TLS files, using the previous ones: %s", error)
         return Trust(self._context, self._tls.server_name or host)
+
+    def _load(self) -> ssl.SSLContext:
+        context = dialling_context(self._ca, self._own_certificate)
+        return mark_as_urgent(context) if self._is_urgent else context
 
 
 class _ContextDialler:

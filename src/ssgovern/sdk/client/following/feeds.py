@@ -18,6 +18,7 @@ from typing import NamedTuple, Protocol
 from ssgovern.errors import ErrorCode, Retry, SsGovernError
 from ssgovern.model import NodeId, Pattern, ServiceKey, shard_of
 from ssgovern.runtime import Runtime
+from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.backoff import Backoff
 from ssgovern.sdk.client.connecting.shard_map import mask_of
 from ssgovern.sdk.client.following.applied import Applied
@@ -202,9 +203,7 @@ class Feeder:
                     del self._dirty[feed]
                     sent = self._ask(channel, feed)
                     requested += [] if sent is None else [sent]
-                refused += [
-                    each.feed for each in requested if not await self._on_answer(channel, each)
-                ]
+                refused += await self._on_answers(channel, requested)
             self._interrupted.clear()
             if probe_at is not None and loop.time() >= probe_at:
                 probe_at = None
@@ -264,6 +263,26 @@ class Feeder:
 
     def _mask(self, feed: Feed) -> bytes:
         return b"" if self._owner.is_single else mask_of(list(feed.shards))
+
+    async def _on_answers(
+        self, channel: Channel, requested: list[_PendingSubscription]
+    ) -> list[Feed]:
+        """Handle the responses to a batch; return the feeds that must be retried later."""
+        refused: list[Feed] = []
+
+        async def handle(pending: _PendingSubscription) -> None:
+            if not await self._on_answer(channel, pending):
+                refused.append(pending.feed)
+
+        # A pattern needs a further round trip, and on a busy node those must not add up.
+        async with TaskGroup() as tasks:
+            for pending in requested:
+                if isinstance(pending.feed.watch.target, Pattern):
+                    tasks.create_task(handle(pending))
+            for pending in requested:
+                if not isinstance(pending.feed.watch.target, Pattern):
+                    await handle(pending)
+        return refused
 
     async def _on_answer(self, channel: Channel, requested: _PendingSubscription) -> bool:
         """Handle a subscribe response; return False if the request must be retried later."""

@@ -22,7 +22,7 @@ from collections.abc import Callable, Collection, Container, Iterable, Iterator,
 from typing import Any, Protocol
 
 from ssgovern import limits
-from ssgovern.errors import ClosedError, ErrorCode, SsGovernError
+from ssgovern.errors import ClosedError, ErrorCode, LimitExceededError, SsGovernError
 from ssgovern.model import (
     ORIGIN,
     LogPosition,
@@ -131,6 +131,8 @@ class Watches:
         self.cache: Cache | None = None
         self.view_of: Callable[[ServiceKey], TopicView[Any]] = view_of
         """The factory of views. Set it before the first watch opens."""
+        self.watches_max: float = limits.SUBSCRIPTIONS_PER_SESSION_MAX
+        """Only the client can enforce this, because each node of a cluster sees only a part."""
         self._host: FeederHost | None = None
         self._refusals: set[str] = set()
         self._refusals_until_s = 0.0
@@ -167,12 +169,19 @@ class Watches:
     def open(self, target: Target, reader: Reader[D]) -> Watch[D]:
         """Add a reader to the watch of a target, and return the watch.
 
-        The reader's type of document must be that of the target's views (`view_of`).
+        The reader's type of document must be that of the target's views (`view_of`). Raises
+        LimitExceededError if the watch would be one too many.
         """
         if self._closed is not None:
             raise ClosedError(self._closed.message)
         watch = self._watches.get(target)
         if watch is None:
+            if len(self._watches) >= self.watches_max:
+                raise LimitExceededError(
+                    f"cannot subscribe to {target}: a client may have at most {self.watches_max}"
+                    " subscriptions. Close unused ones, or subscribe to a prefix",
+                    limit=int(self.watches_max),
+                )
             watch = self._watches[target] = Watch(target, self._runtime.wall_ms())
             if isinstance(target, Pattern):
                 shard = _only_shard(watch)
@@ -190,6 +199,11 @@ class Watches:
             self._expect_acknowledged(watch)
         watch.readers.append(reader)
         return watch
+
+    def covering(self, key: ServiceKey) -> list[Watch[Any]]:
+        """Return the watches of a topic, which need not exist."""
+        entry = self._entries.get(key)
+        return self._matching(key) if entry is None else entry.watches
 
     def is_outdated(self, watch: Watch[Any]) -> bool:
         """Return whether any list of a watch lacks one of this client's acknowledged writes."""

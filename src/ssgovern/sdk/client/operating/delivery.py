@@ -6,6 +6,9 @@ nodes to which the client has no connection through its home.
 Invariants: no call outlives its deadline. A delivery is complete only if all live nodes confirmed
 it within the same `CONFIRM_S` seconds. Otherwise a subscriber could be missed by moving from one
 node to another between their answers.
+
+A node that misses a subscriber cannot know where it has gone. So each round passes on the
+subscribers that nodes miss, and those that have confirmed the change to another node.
 """
 
 from __future__ import annotations
@@ -33,6 +36,7 @@ from ssgovern.sdk.client.connecting.session import ClientSession
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, known_live_nodes, split_errors
 from ssgovern.sdk.client.operating.subscribers import (
     Delivery,
+    Doubt,
     ServiceSubscribers,
     Subscriber,
     merged,
@@ -133,17 +137,24 @@ async def wait_for_delivery(
     loop = asyncio.get_running_loop()
     final_s = loop.time() + REJECTED_S
     direct: dict[NodeId, None] = {}
+    sought: list[int] = []
+    found: set[int] = set()
     while True:
         began_s = loop.time()
         wait_s = min(ROUND_S, deadline - began_s - MARGIN_S)
         try:
             request = _request(key, position, max(0.0, wait_s))
+            request.sought.extend(sought[: limits.AWAIT_APPLIED_SOUGHT_MAX])
+            request.found.extend(sorted(found))
             answers, nodes = await _poll(session, request, direct, deadline)
         except SsGovernError as error:
             # The change is already committed: report an incomplete delivery instead of failing.
             _raise_if_refused(error)
             answers, nodes = _Answers(), []
         direct.update(dict.fromkeys(answers.failed))
+        responses = answers.responses.values()
+        found.update(*(response.found for response in responses))
+        sought = sorted(set().union(*(response.absent for response in responses)) - found)
         ended_s = loop.time()
         delivery = _delivery(key, position, answers, nodes != queried_nodes(session))
         if delivery.complete and ended_s - began_s <= CONFIRM_S:
@@ -221,6 +232,9 @@ def _delivery(
     # A caller that may not read the service gets the count, but no rows.
     rejected_total = sum(each.rejected_total for each in responses.values())
     named = {each.session_id for each in lacking}
+    behind = (
+        node for node, response in responses.items() if response.node_lacks and not response.doubts
+    )
     return Delivery(
         key,
         position,
@@ -240,8 +254,9 @@ def _delivery(
         unconfirmed_ports=tuple(
             sorted({name for each in responses.values() for name in each.unconfirmed_ports})
         ),
-        unanswered=tuple(
-            sorted({*answers.failed, *(node for node in responses if responses[node].node_lacks)})
+        unanswered=tuple(sorted({*answers.failed, *behind})),
+        doubts=tuple(
+            Doubt(node, cause) for node in sorted(responses) for cause in responses[node].doubts
         ),
     )
 

@@ -28,7 +28,7 @@ class Subscriber:
     behind_s: float
     """How long the subscriber has been missing a change, or 0 if it is up to date with its node."""
     connected: bool = True
-    """False if the subscriber's connection was lost a moment ago."""
+    """False if the subscriber's connection was lost a moment ago, or its node has refused it."""
     version: int = 0
     """The version of a configuration item that the program uses, or 0 if it has reported none."""
     rejection: str = ""
@@ -75,6 +75,24 @@ class ServiceSubscribers:
 
 
 @dataclass(frozen=True, slots=True)
+class Doubt:
+    """Why a node cannot be sure that all running subscribers have a change."""
+
+    node_id: int
+    cause: str
+    """`restarted`, `node_lost`, `moving`, `full` or `overloaded`. Later releases may add more."""
+
+
+_DOUBTS = {
+    "restarted": "node {} has just restarted, and its subscribers may not be back yet",
+    "node_lost": "a node has just failed or left, and its subscribers may still be moving",
+    "moving": "node {} has sent subscribers away, which may not have reached another node yet",
+    "full": "node {} is full, and has refused clients (see `ss-govern doctor`)",
+    "overloaded": "a node is or was just overloaded, and clients may still be waiting for it",
+}
+
+
+@dataclass(frozen=True, slots=True)
 class Delivery:
     """How far a change had been delivered to subscribers when the wait ended."""
 
@@ -99,9 +117,19 @@ class Delivery:
 
     These callers confirm nothing, so `complete` does not cover them.
     """
+    doubts: tuple[Doubt, ...] = ()
+    """Why running subscribers may be missing. A delivery with doubts is not complete."""
 
     def __bool__(self) -> bool:
         return self.complete
+
+    def explain_doubts(self) -> list[str]:
+        """Return one clause for each cause in `doubts`, with the nodes that it concerns."""
+        nodes: dict[str, list[str]] = {}
+        for doubt in self.doubts:
+            nodes.setdefault(doubt.cause, []).append(str(doubt.node_id))
+        unknown = "node {} cannot be sure of its subscribers"
+        return [_DOUBTS.get(cause, unknown).format(", ".join(ids)) for cause, ids in nodes.items()]
 
 
 @dataclass(frozen=True, slots=True)

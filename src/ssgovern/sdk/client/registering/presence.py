@@ -312,7 +312,8 @@ def _lacking(delivery: Delivery) -> str:
     if delivery.rejected_total:
         return f"{delivery.rejected_total} of {delivery.subscribers} subscribers rejected the news"
     if not delivery.lacking_total:
-        return "not every node has confirmed that its subscribers know"
+        reasons = "".join(f" ({reason})" for reason in delivery.explain_doubts())
+        return f"not every node{reasons} has confirmed that its subscribers know"
     names = ", ".join(f"{each.client_name} at {each.address}" for each in delivery.lacking[:3])
     count = delivery.lacking_total
     return f"{count} subscriber{'' if count == 1 else 's'}{names and f' ({names})'} did not know"

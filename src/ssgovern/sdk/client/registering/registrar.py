@@ -118,7 +118,8 @@ class InstanceRef(NamedTuple):
 class Registrar:
     """Writes instances for lease owners and operators. Stateless; `timeout_ms` is per request.
 
-    A node that acts for a client passes `reach`, the services in which that client may register.
+    A node that acts for a client passes `reach`, the services in which that client may register,
+    and its own id as `via_node`.
     """
 
     def __init__(
@@ -130,7 +131,9 @@ class Registrar:
         renew_locally: RenewLocally | None = None,
         admit_checks: AdmitChecks | None = None,
         reach: Reach | None = None,
+        via_node: int = 0,
     ) -> None:
+        self._via_node = via_node
         self._reach = reach_to_wire(reach)
         self._primaries = primaries
         self._timeout_ms = timeout_ms
@@ -195,19 +198,19 @@ class Registrar:
         return outcome
 
     async def renew_all(
-        self, leases: Sequence[tuple[ServiceKey, LeaseGrant]]
+        self, leases: Sequence[tuple[ServiceKey, LeaseGrant]], *, of_connections: bool = False
     ) -> list[int | SsGovernError]:
         """Renew leases in batches; return for each the result of `renew`, or its error."""
-        outcomes = await self._renew_once(leases)
+        outcomes = await self._renew_once(leases, of_connections)
         # In a failover a batch follows its first shard, and the others may go to other nodes.
         if moved := [at for at, each in enumerate(outcomes) if isinstance(each, ShardMovedError)]:
-            again = await self._renew_once([leases[at] for at in moved])
+            again = await self._renew_once([leases[at] for at in moved], of_connections)
             for at, outcome in zip(moved, again, strict=True):
                 outcomes[at] = outcome
         return outcomes
 
     async def _renew_once(
-        self, leases: Sequence[tuple[ServiceKey, LeaseGrant]]
+        self, leases: Sequence[tuple[ServiceKey, LeaseGrant]], of_connections: bool
     ) -> list[int | SsGovernError]:
         outcomes: list[int | SsGovernError] = [0] * len(leases)
 
@@ -232,6 +235,7 @@ class Registrar:
         # be wrapped in an exception group.
         for batch in _batched(leases, self._primaries):
             batch.request.reach.extend(self._reach)
+            batch.request.via_node, batch.request.is_of_connections = self._via_node, of_connections
             local = self._renew_locally(batch.key, batch.request) if self._renew_locally else None
             if local is None:
                 remote.append(batch)
@@ -251,7 +255,7 @@ class Registrar:
         of another kind. Reports that change only the check's output are rate-limited, so some of
         them are not stored.
         """
-        request = report_request(key, instance_id, check_id, state, output)
+        request = report_request(key, instance_id, check_id, state, output, self._via_node)
         return await self._call(key, MessageType.CAPABILITY, request, model_pb2.Instance)
 
     async def update(

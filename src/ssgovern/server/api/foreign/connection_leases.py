@@ -4,7 +4,8 @@ The node renews the leases while the connection is open, and removes the instanc
 after it has closed. If the node dies, the leases last until the client is at another node.
 
 Invariants: an unavailable shard delays only the renewals of its batch; a stopping node removes
-nothing; overload extends the grace period, because the client may be trying to reconnect.
+nothing; overload and a mass silence extend the grace period, because the client may be trying to
+reconnect.
 """
 
 from __future__ import annotations
@@ -16,6 +17,7 @@ from functools import partial
 from itertools import islice
 from typing import Protocol
 
+from ssgovern.core.registry.silence import ClientOrigin, Silence
 from ssgovern.errors import ShuttingDownError, SsGovernError
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter, LeaseName
@@ -30,6 +32,12 @@ Write = Callable[[], Awaitable[None]]
 
 class LeaseHolder(Protocol):
     """The instances of one connection."""
+
+    origin: ClientOrigin | None
+    """Where the client runs, once it has registered an instance."""
+
+    def silence(self, now_s: float) -> Silence:
+        """Return how long the client has been silent."""
 
     def leases(self) -> Iterable[LeaseName]:
         """Return the leases to renew. The result must stay valid across awaits."""
@@ -53,7 +61,14 @@ class ConnectionLeases:
         self._connected: dict[LeaseHolder, None] = {}
         self._leaving: dict[LeaseHolder, tuple[float, float]] = {}
         """The lost connections, each with the end and the length of its grace period."""
+        self._cut_off: dict[LeaseHolder, None] = {}
+        """Those lost connections that ended in silence. Their clients have probably not exited."""
         self._postponed_until_s = 0.0
+        writer.hold.silence.watch(
+            lambda: [holder for holder in (*self._connected, *self._cut_off) if holder.origin],
+            lambda holder: holder.silence(self._loop.time()),
+            lambda holder: holder.origin,
+        )
 
     def add(self, holder: LeaseHolder) -> None:
         """Start renewing the leases of a connection."""
@@ -63,6 +78,9 @@ class ConnectionLeases:
         """Stop renewing the leases of a lost connection, and start its grace period."""
         del self._connected[holder]
         self._leaving[holder] = self._loop.time() + grace_s, grace_s
+        is_late = holder.silence(self._loop.time()).is_late
+        if is_late or self._writer.hold.silence.covers(holder.origin, grace_s * 1000.0):
+            self._cut_off[holder] = None
 
     def lost(self) -> Iterable[str]:
         """If most connections have just ended, return the ids of those that hold instances."""
@@ -115,14 +133,21 @@ class ConnectionLeases:
                 holder
                 for holder, (until_s, grace_s) in self._leaving.items()
                 if max(until_s, self._postponed_until_s) <= now_s
-                and not self._writer.hold.postpones((now_s - until_s) * 1000.0, grace_s * 1000.0)
+                and not self._is_held(holder, (now_s - until_s) * 1000.0, grace_s * 1000.0)
             ]
             for holder in lost:
                 del self._leaving[holder]
+                self._cut_off.pop(holder, None)
             try:
                 await write_all([each for holder in lost for each in holder.removals()])
             except SsGovernError as error:
                 _logger.info("instances of a lost connection are left to expire: %s", error)
+
+    def _is_held(self, holder: LeaseHolder, overdue_ms: float, grace_ms: float) -> bool:
+        hold = self._writer.hold
+        return hold.postpones(overdue_ms, grace_ms) or hold.silence.delays(
+            holder, holder.origin, overdue_ms, grace_ms
+        )
 
 
 async def write_all(writes: list[Write]) -> None:

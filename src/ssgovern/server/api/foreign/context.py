@@ -102,7 +102,8 @@ class ProtocolContext:
         return self.instance_writer
 
     @property
-    def _gate(self) -> PortGate:
+    def gate(self) -> PortGate:
+        """A new entrance to the node's admission queue, for one listener."""
         return PortGate(self.admission, f"the {self.name} port")
 
     def check_read(self, caller: Caller, key: ServiceKey) -> None:
@@ -148,7 +149,7 @@ class ProtocolContext:
             self.descriptors,
             self.outside,
             dialect.body_bytes_max,
-            self._gate,
+            self.gate,
         )
         with self._accepting(None) as tls:
             with self.binding(host, port):
@@ -198,7 +199,7 @@ class ProtocolContext:
         async def bind() -> Listening:
             with self.binding(host, port):
                 return await listen(
-                    accept, host, port, backlog=4096, gate=self._gate, is_shared=is_shared
+                    accept, host, port, backlog=4096, gate=self.gate, is_shared=is_shared
                 )
 
         listening: Listening | SharedListener

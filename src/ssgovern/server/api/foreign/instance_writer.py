@@ -146,7 +146,7 @@ class InstanceWriter:
         """
         leases = [(each.key, self._lease(each)) for each in names]
         try:
-            return await self._registrar.renew_all(leases)
+            return await self._registrar.renew_all(leases, of_connections=True)
         except SsGovernError as error:
             return [error] * len(names)
 

@@ -2,8 +2,10 @@
 
 An overloaded node sends its state to all nodes every second, because any of them may be the primary
 of its clients' leases. A node with polling programs does so every ten seconds, because waits must
-allow for them if it fails. Otherwise a node asks the others only when it needs their state for a
-decision. None of this is stored. An older node rejects the request, and counts as absent.
+allow for them if it fails. A node with a late client asks for the others' clients twice a second
+(ADR 108). Otherwise a node asks the others only when it needs their state for a decision.
+
+None of this is stored. An older node rejects the request, and counts as absent.
 """
 
 from __future__ import annotations
@@ -16,12 +18,13 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from ssgovern import limits
 from ssgovern.core.controller.state import NodeRow
 from ssgovern.core.registry.expiry_hold import ExpiryHold
+from ssgovern.core.registry.silence import CENSUS_EVERY_MS, ClientOrigin, Silence
 from ssgovern.model import NodeId
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb.peer_pb2 import PortLoad
+from ssgovern.wire.pb.peer_pb2 import ClientSilence, PortLoad
 
 log = logging.getLogger("ssgovern.node")
 
@@ -29,6 +32,8 @@ _TICK_S = 0.25
 _ANNOUNCE_EVERY_S = 1.0
 _POLLED_EVERY_S, _POLLED_KEPT_S = 10.0, 60.0
 _ANSWER_S = 1.0
+_CLIENTS_WANTED = 600
+"""How many clients a node asks for, from all nodes together."""
 POLLING = "polling"
 """The key of the number of polling programs in `PortLoads.connections`."""
 SETTLED_S = 45.0
@@ -67,6 +72,8 @@ class PortLoads:
     ) -> None:
         """`links` is None on a node that stands alone."""
         self.hold = hold
+        hold.silence.node = me
+        hold.silence.is_live = self._is_live
         self.connections: dict[str, Callable[[], int]] = {}
         """Counts the connections of each open TCP port by protocol, and the polling programs."""
         self.before_stop: list[Callable[[], Awaitable[None]]] = []
@@ -106,7 +113,11 @@ class PortLoads:
             self.hold.on_overload(now_s * 1000.0)
         if other.connections.get(POLLING):
             self._polled_s = now_s
-        return encode(self.own())
+        own = self.own()
+        if other.clients_wanted:
+            for origin, silence in self.hold.silence.census(other.clients_wanted):
+                own.clients.add(**origin._asdict(), **silence._asdict())
+        return encode(own)
 
     def peers(self, *, same_machine: bool | None = None) -> list[NodeId]:
         """Return the other nodes, optionally only those on this machine or on other machines."""
@@ -133,20 +144,38 @@ class PortLoads:
                 self._unready_s = now_s
             every_s = _ANNOUNCE_EVERY_S if own.is_overloaded else _POLLED_EVERY_S
             is_news = own.is_overloaded or own.connections.get(POLLING)
+            if self.hold.silence.has_late_clients:
+                is_news, every_s = True, CENSUS_EVERY_MS / 1000.0
             if is_news and now_s >= announced_s + every_s:
                 announced_s = now_s
                 await self._exchange(self.peers())
 
+    def _is_live(self, node: int) -> bool:
+        row = self._nodes().get(NodeId(node))
+        return node == self._me or (row is not None and row.live)
+
     async def _exchange(self, nodes: Iterable[NodeId]) -> list[PortLoad]:
-        links, body, deadline = self._links, encode(self.own()), self._loop.time() + _ANSWER_S
+        links, own, deadline = self._links, self.own(), self._loop.time() + _ANSWER_S
         if links is None:
             return []
+        if self.hold.silence.has_late_clients:
+            own.clients_wanted = _CLIENTS_WANTED // (len(self._nodes()) + 1) + 1
+        body = encode(own)
 
         async def ask(node: NodeId) -> PortLoad:
             response = await links.request(node, MessageType.PORT_LOAD, body, deadline)
-            return decode(PortLoad, response)
+            load = decode(PortLoad, response)
+            if own.clients_wanted:
+                # Record it at once, because a node that is cut off delays the whole exchange.
+                self.hold.silence.on_report(node, list(map(_client_from_wire, load.clients)))
+            return load
 
         loads, errors = split_errors(await ask_nodes(filter(links.is_open, nodes), ask))
         for node, error in errors.items():
             log.debug("node %d did not report the load on its ports: %s", node, error)
         return list(loads.values())
+
+
+def _client_from_wire(client: ClientSilence) -> tuple[ClientOrigin, Silence]:
+    origin = ClientOrigin(client.host, client.program, client.zone, client.protocol, client.node)
+    return origin, Silence(client.silent_ms, client.late_after_ms, client.ttl_ms)

@@ -1,7 +1,4 @@
-"""The subscriptions that a node's relay keeps for native clients, and the reads that refresh them.
-
-A copy learns only of its own changes, not that its shard has advanced. So when a client or a wait
-names a later position, the node reads the topic from a holder, once for all that need it.
+"""The subscriptions that a node's relay keeps for native clients.
 
 Invariants: a subscription begins only on a copy that is being fed, and that includes every position
 which this node has confirmed to a wait. Subscribers learn within a second that it is no longer fed.
@@ -10,27 +7,21 @@ which this node has confirmed to a wait. Subscribers learn within a second that 
 from __future__ import annotations
 
 import asyncio
-import logging
-from collections.abc import Callable, Coroutine, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from functools import partial
-from typing import Any, NamedTuple
+from typing import Any
 
 from ssgovern.core.registry.topics import TopicChange
 from ssgovern.errors import ShardMovedError, ShardUnavailableError, SsGovernError
-from ssgovern.model import ORIGIN, LogPosition, NodeId, ServiceKey, ShardId, shard_of
+from ssgovern.model import ORIGIN, NodeId, ServiceKey, ShardId, shard_of
 from ssgovern.model.topics import is_service
 from ssgovern.sdk.client.following.watch import ShardPattern, Watch
-from ssgovern.sdk.client.operating.delivery import CONFIRM_S
 from ssgovern.sdk.client.values import Change
 from ssgovern.server.api.cluster_client import ClusterClient, RelayClient
-from ssgovern.server.api.home.views import RelayedView, relayed_view_of
+from ssgovern.server.api.home.views import RelayedView, relayed_position_of, relayed_view_of
+from ssgovern.server.service.min_positions import READ_PAUSE_S, MinPosition
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.relayed_topic import RelayedTopic
-from ssgovern.wire.codec import key_to_wire
-from ssgovern.wire.frames import MessageType
-from ssgovern.wire.pb import native_pb2, raw_pb2
-
-_logger = logging.getLogger("ssgovern.native")
 
 RelayTarget = ServiceKey | ShardPattern
 
@@ -39,25 +30,15 @@ READY_S = 3.0
 _TICK_S = 0.5
 _UNUSED_S = 30.0
 _TICKS_FOR_UNUSED = 20
-_READ_S, _READ_PAUSE_S = 1.0, 0.05
-
-
-class Floor(NamedTuple):
-    """A position that a copy must include before a further subscriber may have it."""
-
-    position: LogPosition
-    doubted_s: float
-    """The position may not exist. A read that begins from this time on shows all that does."""
 
 
 class Followed:
     """One subscription of the relay."""
 
-    __slots__ = ("awaited", "floors", "reported_ms", "stale_since_ms", "used_s", "watch")
+    __slots__ = ("awaited", "reported_ms", "stale_since_ms", "used_s", "watch")
 
     def __init__(self) -> None:
         self.watch: Watch[Any]
-        self.floors: dict[ServiceKey, Floor] = {}
         self.awaited = 0
         """How many subscriptions wait for it."""
         self.stale_since_ms: int | None = None
@@ -86,13 +67,6 @@ class Followed:
         """Yield the topics that a holder has sent."""
         return filter(None, map(self.topic, self.watch.views))
 
-    def includes(self, key: ServiceKey, floor: Floor) -> bool:
-        """Whether a topic's copy has every change up to a floor."""
-        topic = self.topic(key)
-        if topic is None:
-            return False
-        return topic.position >= floor.position or topic.read_s >= floor.doubted_s
-
 
 class HomeCopies:
     """The `RelayedTopics` of a node in a cluster."""
@@ -104,7 +78,6 @@ class HomeCopies:
         cluster: ClusterClient,
         keeps: Callable[[ShardId], bool],
         offer: Callable[[list[TopicChange]], None],
-        start: Callable[[Coroutine[Any, Any, None]], None],
     ) -> None:
         self.keeps = keeps
         """Whether this node holds a shard, and is meant to keep it."""
@@ -112,15 +85,13 @@ class HomeCopies:
         self._push = push
         self._cluster = cluster
         self._offer = offer
-        self._start = start
         self._loop = asyncio.get_running_loop()
         self._relay: RelayClient | None = None
         self._followed: dict[RelayTarget, Followed] = {}
         self._targets: dict[ShardId, dict[RelayTarget, Followed]] = {}
         """The same, by shard."""
-        self._waited: dict[ServiceKey, Floor] = {}
-        """The recent waits, which concern a copy that begins before their round is over."""
-        self._reads: dict[ServiceKey, asyncio.Future[bytes | SsGovernError]] = {}
+        self.min_positions = push.applied.min_positions
+        self.min_positions.position_of = relayed_position_of
         cluster.relay_view_of = partial(relayed_view_of, self._on_change)
 
     def __len__(self) -> int:
@@ -133,15 +104,19 @@ class HomeCopies:
         followed = self._followed.get(target)
         return None if followed is None or self.keeps(followed.watch.shards[0]) else followed
 
-    def ready(self, target: RelayTarget, known: Mapping[ServiceKey, Floor]) -> Followed | None:
+    def ready(
+        self, target: RelayTarget, known: Mapping[ServiceKey, MinPosition]
+    ) -> Followed | None:
         """Return a target's copy if a subscriber with these positions may have it now."""
         followed = self._followed.get(target)
-        if followed is None or not followed.is_fed or any(self._lacking(followed, known)):
+        if followed is None or not followed.is_fed or not self._includes(target, known):
             return None
         followed.used_s = self._loop.time()
         return followed
 
-    async def until_ready(self, target: RelayTarget, known: Mapping[ServiceKey, Floor]) -> Followed:
+    async def until_ready(
+        self, target: RelayTarget, known: Mapping[ServiceKey, MinPosition]
+    ) -> Followed:
         """Follow a target, and return it once `ready` would. Raises SsGovernError."""
         try:
             followed = self._follow(target, self._relay or await self.relay())
@@ -151,14 +126,12 @@ class HomeCopies:
         followed.awaited += 1
         try:
             async with asyncio.timeout(READY_S):
-                while not followed.is_fed or any(self._lacking(followed, known)):
+                while not (followed.is_fed and self._includes(target, known)):
+                    if followed.is_fed:
+                        await asyncio.sleep(READ_PAUSE_S)
                     await followed.watch.settled.wait()
                     if followed.watch.error is not None:
                         raise ShardUnavailableError(followed.watch.error.message)
-                    for key in list(self._lacking(followed, known)):
-                        await self.read(key)
-                    if any(self._lacking(followed, known)):
-                        await asyncio.sleep(_READ_PAUSE_S)
         except TimeoutError:
             raise ShardUnavailableError(f"no holder has sent {target} to this node") from None
         finally:
@@ -169,17 +142,14 @@ class HomeCopies:
     async def relay(self) -> RelayClient:
         """Return the node's relay. Raises SsGovernError."""
         self._relay = await self._cluster.relay(self._node)
+        self.min_positions.relay = self._relay.session, self._relay.watches
         return self._relay
 
-    def _lacking(
-        self, followed: Followed, known: Mapping[ServiceKey, Floor]
-    ) -> Iterator[ServiceKey]:
-        for key, floor in list(followed.floors.items()):
-            if followed.includes(key, floor):
-                followed.floors.pop(key, None)
-            else:
-                yield key
-        yield from (key for key, floor in known.items() if not followed.includes(key, floor))
+    def _includes(self, target: RelayTarget, known: Mapping[ServiceKey, MinPosition]) -> bool:
+        """Whether a copy has all that a new subscriber must get. If not, refresh it."""
+        ensure_at_least = self.min_positions.ensure_at_least
+        lacking = [key for key, minimum in known.items() if not ensure_at_least(key, minimum)]
+        return self.min_positions.is_complete(partial(_covers, target)) and not lacking
 
     def _follow(self, target: RelayTarget, relay: RelayClient) -> Followed:
         if (followed := self._followed.get(target)) is None:
@@ -187,8 +157,6 @@ class HomeCopies:
             followed.watch = relay.watches.open(target, followed)
             self._followed[target] = followed
             self._targets.setdefault(followed.watch.shards[0], {})[target] = followed
-            waited = self._waited.items()
-            followed.floors = {key: each for key, each in waited if _covers(target, key)}
         return followed
 
     def _covering(self, key: ServiceKey) -> list[Followed]:
@@ -208,50 +176,10 @@ class HomeCopies:
 
     def _on_deleted(self, topic: RelayedTopic) -> None:
         """A list that still names a deleted rule would send each new subscriber to its primary."""
-        floor = Floor(topic.position, self._loop.time())
-        for target, followed in self._targets[shard_of(*topic.key)].items():
+        now_s = self._loop.time()
+        for target in self._targets[shard_of(*topic.key)]:
             if isinstance(target, ServiceKey) and is_service(target.group):
-                followed.floors.setdefault(target, floor)
-
-    # --- reads -----------------------------------------------------------------------------
-
-    async def read(self, key: ServiceKey) -> bytes | SsGovernError:
-        """Return an encoded `GetResponse` from the holder that feeds a topic."""
-        return await asyncio.shield(self._reading(key))
-
-    def _reading(self, key: ServiceKey) -> asyncio.Future[bytes | SsGovernError]:
-        if (reading := self._reads.get(key)) is None:
-            reading = self._loop.create_future()
-            try:
-                self._start(self._read(key))
-                self._reads[key] = reading
-            except SsGovernError as stopping:
-                reading.set_result(stopping)
-        return reading
-
-    async def _read(self, key: ServiceKey) -> None:
-        outcome: bytes | SsGovernError
-        try:
-            outcome = await self._ask_holder(key)
-        except SsGovernError as error:
-            _logger.debug("%s cannot be read from a holder: %s", key, error)
-            outcome = error
-        self._reads.pop(key).set_result(outcome)
-
-    async def _ask_holder(self, key: ServiceKey) -> bytes:
-        shard, began_s = shard_of(*key), self._loop.time()
-        feeds = (each.watch.serving.get(shard) for each in self._covering(key) if each.is_fed)
-        if (feed := next(feeds, None)) is None or self._relay is None:
-            raise ShardUnavailableError(f"no holder sends {key} to this node")
-        request = native_pb2.GetRequest(service=key_to_wire(key), replica_too=True)
-        answer = await self._relay.session.ask(
-            feed.feeder.node_id, MessageType.GET, request, raw_pb2.RawGetResponse, began_s + _READ_S
-        )
-        self._relay.watches.on_read(feed.feeder, key, answer)
-        if (topic := self.topic(key)) is not None:
-            topic.read_s = began_s
-        self._push.applied.wake_waits()
-        return answer.SerializeToString()
+                self.min_positions.require(target, MinPosition(topic.position, now_s), now_s)
 
     # --- RelayedTopics ---------------------------------------------------------------------
 
@@ -264,32 +192,6 @@ class HomeCopies:
         covering = self._covering(key)
         return covering[0].topic(key) if covering else None
 
-    def is_awaited(self, key: ServiceKey) -> bool:
-        """Whether a client waits for its subscription, and may meanwhile use an older state."""
-        return any(each.awaited for each in self._covering(key))
-
-    def target(self, key: ServiceKey, position: LogPosition, waited_s: float) -> LogPosition | None:
-        """Return what a subscriber must report for a wait; None while the copy may lack it."""
-        if self.is_awaited(key):
-            return None
-        if not self._push.subscriptions.has_audience(key):
-            return position
-        topic = self.topic(key)
-        if topic is not None and topic.position >= position:
-            return min(position, topic.last_change)
-        # Usually the position is that of a change, whose push is about to arrive.
-        read_s = 0.0 if topic is None else topic.read_s
-        if min(waited_s, self._loop.time() - read_s) >= _READ_PAUSE_S:
-            self._reading(key)
-        return None
-
-    def on_waited(self, key: ServiceKey, position: LogPosition) -> None:
-        """Note that the node has answered a wait, so later subscribers must get that position."""
-        # A wait counts only if all holders confirm it too, within `CONFIRM_S`.
-        floor = Floor(position, self._loop.time() + CONFIRM_S)
-        for floors in (self._waited, *(each.floors for each in self._covering(key))):
-            floors[key] = floor._replace(position=max(position, floors.get(key, floor).position))
-
     # --- upkeep ----------------------------------------------------------------------------
 
     async def run(self, interrupt: Callable[[list[RelayTarget]], None]) -> None:
@@ -297,13 +199,11 @@ class HomeCopies:
         while True:
             for _ in range(_TICKS_FOR_UNUSED):
                 await asyncio.sleep(_TICK_S)
-                now_s = self._loop.time()
-                self._waited = {key: e for key, e in self._waited.items() if e.doubted_s > now_s}
                 if unfed := self._newly_unfed():
                     interrupt(unfed)
                 for shard in [each for each in self._targets if self.keeps(each)]:
                     self._hand_over(shard)
-            self._sweep(now_s)
+            self._sweep(self._loop.time())
 
     def _newly_unfed(self) -> list[RelayTarget]:
         """A change to another holder usually takes less than a tick, and interrupts nobody."""
@@ -320,8 +220,6 @@ class HomeCopies:
         for target, followed in list(self._followed.items()):
             if followed.awaited or self._push.is_followed(target):
                 followed.used_s = now_s
-                for key in self._lacking(followed, {}):
-                    self._reading(key)
             elif now_s - followed.used_s > _UNUSED_S or followed.watch.error is not None:
                 self._drop(target)
 

@@ -23,10 +23,11 @@ from ssgovern.errors import (
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Reach, ServiceKey, ShardId, shard_of
 from ssgovern.sdk.client.following.watch import ShardPattern
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes
-from ssgovern.server.api.home.copies import Floor, HomeCopies, RelayTarget
+from ssgovern.server.api.home.copies import HomeCopies, RelayTarget
 from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.server.service import validation
 from ssgovern.server.service.fitness import Fitness
+from ssgovern.server.service.min_positions import MinPosition
 from ssgovern.server.service.placement import mask_from_wire
 from ssgovern.transport.shares import Shares
 from ssgovern.wire.codec import encode, error_to_wire, key_from_wire, key_to_wire
@@ -69,13 +70,15 @@ class Home:
     ) -> list[ServiceKey] | None:
         """Return the topics of a relayed subscription, or None if it is handled again later."""
         target, positions = validation.subscription(request, None)
+        _note_absent(connection, target)
         relayed = _relay_target(target)
         if relayed is None or len(positions) > _KNOWN_MAX:
             raise ShardUnavailableError("only a holder can serve this subscription")
         self._check_room(connection, relayed, request.relay_for[: limits.CLIENT_NAME_BYTES_MAX])
         now_s = asyncio.get_running_loop().time()
-        known = {key: Floor(position, now_s) for key, position in positions.items()}
+        known = {key: MinPosition(position, now_s) for key, position in positions.items()}
         if (followed := self.copies.ready(relayed, known)) is not None:
+            connection.host.push.applied.absences.forget(connection.who.session_id, target)
             return [each.key for each in followed.topics()]
         held = partial(self._hold, connection, request_id, request, relayed, known)
         _answer_later(connection, MessageType.SUBSCRIBE, request_id, held)
@@ -100,9 +103,15 @@ class Home:
         request_id: int,
         request: native_pb2.SubscribeRequest,
         target: RelayTarget,
-        known: Mapping[ServiceKey, Floor],
+        known: Mapping[ServiceKey, MinPosition],
     ) -> None:
-        followed = await self.copies.until_ready(target, known)
+        try:
+            followed = await self.copies.until_ready(target, known)
+        except SsGovernError:
+            if connection.is_open:
+                # The client's time to reach another node begins only now.
+                _note_absent(connection, validation.subscription(request, None)[0])
+            raise
         for each in request.known:
             key = key_from_wire(each.service)
             topic = followed.topic(key)
@@ -138,7 +147,7 @@ class Home:
             return False
 
         async def read() -> None:
-            outcome = await self.copies.read(key)
+            outcome = await self.copies.min_positions.read(key)
             if isinstance(outcome, SsGovernError):
                 raise ShardUnavailableError(outcome.message)
             connection.reply(MessageType.GET, request_id, outcome)
@@ -203,6 +212,12 @@ class Home:
             raise UnavailableError(f"node {node} is not live")
         kind, answer = MessageType.AWAIT_APPLIED, applied_pb2.AwaitAppliedResponse
         return await session.ask(node, kind, request, answer, deadline)
+
+
+def _note_absent(connection: NativeConnection, target: Target) -> None:
+    """Let waits count a client, which uses an older state until some node serves it."""
+    host = connection.host
+    host.push.applied.absences.add(connection.who, [target], "moving", host.now_ms() / 1000.0)
 
 
 def _answer_later(

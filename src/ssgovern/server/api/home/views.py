@@ -80,6 +80,11 @@ class _RelayedDocuments(RelayedView[ReceivedDocument], DocumentView):
     _decode = DocumentView.read
 
 
+def relayed_position_of(view: TopicView[Any]) -> LogPosition:
+    """Return the position at which a view is passed on, which can be older than the view's own."""
+    return view.topic.position if isinstance(view, RelayedView) else view.position
+
+
 def relayed_view_of(on_change: OnChange, key: ServiceKey) -> TopicView[Any]:
     """Return an empty view of a topic for a node's relay."""
     return (_RelayedService if is_service(key.group) else _RelayedDocuments)(key, on_change)

@@ -34,6 +34,10 @@ class Backend(Protocol):
         """The service of each capability, by name. Raises the same errors as `registry`."""
 
     @property
+    def node_id(self) -> int:
+        """The node's id."""
+
+    @property
     def runtime(self) -> Runtime:
         """The source of wall-clock time and of random bytes for secrets."""
 

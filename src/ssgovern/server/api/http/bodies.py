@@ -302,6 +302,9 @@ class Drained(Body):
     unreachable_nodes: list[int] = Field(
         description="nodes that did not answer for their subscribers"
     )
+    doubts: list[str] = Field(
+        description="why running subscribers may be missing, such as a node's restart"
+    )
 
 
 class Decided(Body):

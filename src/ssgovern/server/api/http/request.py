@@ -48,7 +48,7 @@ LEFT_EXTENSION = "ssgovern.left"
 returns whether the client has already done so.
 """
 PACED_EXTENSION = "ssgovern.paced"
-"""The scope's extension that says whether the client's new connections wait for admission."""
+"""The scope's extension that says whether a new connection of this program would need admission."""
 ADMITTED_EXTENSION = "ssgovern.admitted"
 """The scope's extension that says whether this is the first request after such an admission."""
 TIME_EXTENSION = "ssgovern.time"

@@ -67,13 +67,15 @@ def _await_applied(
         connection.reply(MessageType.AWAIT_APPLIED, request_id, response.SerializeToString())
         connection.flush()
 
-    host.push.applied.wait(
+    wait = host.push.applied.wait(
         key,
         LogPosition(request.epoch, request.revision),
         (host.now_ms() + timeout_ms) / 1000.0,
         answer,
         connection.asker,
     )
+    wait.sought = frozenset(request.sought[: limits.AWAIT_APPLIED_SOUGHT_MAX])
+    wait.found = frozenset(request.found[: limits.CONNECTIONS_MAX])
     connection.in_flight += 1
 
 

@@ -35,6 +35,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import (
     LogPosition,
+    Pattern,
     Reach,
     ServiceKey,
     SessionId,
@@ -800,18 +801,16 @@ class NativeConnection(FrameConnection):
         relayed, home = None, self.host.home
         if request.relay and home and (relayed := home.admit(self, request_id, request)) is None:
             return
-        # A subscription to a pattern counts as expensive, because it may scan every service even if
-        # the pattern matches none of them.
-        if request.HasField("pattern") and not self.try_admit(
-            MessageType.SUBSCRIBE, request_id, body
-        ):
-            return
-        if self.roles != RELAY_ROLE:
-            validation.subscriptions(len(self.subscriptions))
         reach = None
         if request.HasField("pattern"):
             pattern = request.pattern
             reach = self.reach(like=pattern.group, under=(pattern.namespace, pattern.prefix))
+            scanned = Pattern(pattern.namespace, pattern.group, pattern.prefix)
+            is_cheap = self.host.registry.directories.is_narrow(scanned, reach)
+            if not (is_cheap or self.try_admit(MessageType.SUBSCRIBE, request_id, body)):
+                return
+        if self.roles != RELAY_ROLE:
+            validation.subscriptions(len(self.subscriptions))
         target, known = validation.subscription(request, reach)
         self.host.push.subscribe(self, target, known, relayed)
         subscription_id = next(self._subscription_ids)

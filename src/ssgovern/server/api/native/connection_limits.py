@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import logging
 import math
+from collections.abc import Callable
 
 from ssgovern import limits
 from ssgovern.errors import OverloadedError
@@ -42,6 +43,7 @@ class ConnectionLimits:
         self._room_of_clients = min(most, usable) if usable > 0 else most
         self._shares: Shares[str] = Shares(most)
         self._logged_ms = -math.inf
+        self.on_refusal: Callable[[float], None] = lambda _now_ms: None
 
     def __len__(self) -> int:
         return len(self._shares)
@@ -75,6 +77,7 @@ class ConnectionLimits:
 
     def refusal(self, address: str, now_ms: float) -> OverloadedError:
         """Log a rejection and return the error for the client."""
+        self.on_refusal(now_ms)
         client = counted_as(address)
         share = f"{self._shares.of(client)} of them from {client}"
         if now_ms - self._logged_ms >= limits.REJECTIONS_LOG_MS:

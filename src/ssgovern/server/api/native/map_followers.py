@@ -15,6 +15,9 @@ from ssgovern import limits
 from ssgovern.server.service.placement import Placement
 from ssgovern.wire.frames import Kind, MessageType, encode_message
 
+_PAUSE_FACTOR, _PAUSE_S_MAX = 8, 0.5
+"""The pause after a round of updates, as a multiple of its duration."""
+
 
 class MapReceiver(Protocol):
     """A client connection that receives map updates."""
@@ -78,10 +81,15 @@ class MapFollowers(Generic[F]):
 
     async def run(self) -> None:
         """Send updates until cancelled."""
+        loop = asyncio.get_running_loop()
         while True:
             await self._wake.wait()
             self._wake.clear()
+            began_s = loop.time()
             await self._send_updates()
+            await asyncio.sleep(0)
+            # The map changes a hundred times after a restart, so a busy node merges the changes.
+            await asyncio.sleep(min((loop.time() - began_s) * _PAUSE_FACTOR, _PAUSE_S_MAX))
 
     async def _send_updates(self) -> None:
         updates: dict[int, tuple[int, list[bytes]]] = {}

@@ -40,6 +40,7 @@ from ssgovern.server.api.native.connection import (
     NativeConnection,
 )
 from ssgovern.server.api.native.connection_limits import ConnectionLimits
+from ssgovern.server.api.native.gate import native_gate
 from ssgovern.server.api.native.map_followers import MapFollowers
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.pacer import RequestPacer
@@ -55,6 +56,7 @@ from ssgovern.server.service.node_guards import admit_to_cluster
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.server.service.shard_reads import ShardReads
+from ssgovern.transport.admission import Admission
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import Listening, listen
 from ssgovern.transport.tls import TlsListener
@@ -117,6 +119,7 @@ class NativeServer:
         descriptors: Descriptors | None = None,
         is_backlogged: Callable[[], bool] = lambda: False,
         has_real_sockets: bool = False,
+        admission: Admission | None = None,
     ) -> None:
         self.registry = registry
         self.push = push
@@ -156,6 +159,9 @@ class NativeServer:
         self.parking = Parking(hello.heartbeat_interval_ms)
         self._has_real_sockets = has_real_sockets
         self.offloader = offloader
+        self._gate = None if admission is None else native_gate(admission)
+        if self._gate is not None:
+            registry.sessions.are_clients_blocked = self._gate.is_blocking
         self._server: Listening | None = None
         self._tls: TlsListener | None = None
         self.address = ("", 0)
@@ -168,6 +174,7 @@ class NativeServer:
             descriptors=self._descriptors.most,
             spare=0 if peers is None else limits.PEER_CONNECTIONS_MAX,
         )
+        self._limits.on_refusal = lambda now_ms: push.applied.absences.doubt("full", now_ms / 1000)
         self._unauthenticated: dict[NativeConnection, float] = {}
         self._congested: dict[NativeConnection, tuple[float, int]] = {}
         self._quiet_unparked: dict[NativeConnection, None] = {}
@@ -193,7 +200,11 @@ class NativeServer:
             return NativeConnection(self)
 
         self._server = await listen(
-            accept if tls is None else tls.accepting(accept, _NO_TLS), host, port, backlog=4096
+            accept if tls is None else tls.accepting(accept, _NO_TLS),
+            host,
+            port,
+            backlog=4096,
+            gate=self._gate,
         )
         self.address = self._server.address
         return self.address

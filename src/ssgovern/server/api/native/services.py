@@ -12,7 +12,7 @@ from ssgovern import limits
 from ssgovern.core.registry.directory import Directory
 from ssgovern.core.registry.sessions import ServerSession
 from ssgovern.errors import ErrorCode, InvalidArgumentError
-from ssgovern.model import SHARDS, LogPosition, Reach, ShardId, check_prefix
+from ssgovern.model import SHARDS, LogPosition, Pattern, Reach, ShardId, check_prefix
 from ssgovern.server.api.native import audit
 from ssgovern.server.api.native.connection import Handler, NativeConnection
 from ssgovern.server.service import validation
@@ -35,11 +35,13 @@ def _claim(
 def _list_services(
     connection: NativeConnection, _session: ServerSession, request_id: int, body: bytes
 ) -> None:
-    if not connection.try_admit(MessageType.LIST_SERVICES, request_id, body):
-        return
     request = decode(native_pb2.ListServicesRequest, body)
     under = request.namespace, request.prefix
     reach = connection.reach(request.reach, like=request.group, under=under)
+    scanned = Pattern(request.namespace, request.group, request.prefix)
+    is_cheap = connection.host.registry.directories.is_narrow(scanned, reach)
+    if not (is_cheap or connection.try_admit(MessageType.LIST_SERVICES, request_id, body)):
+        return
     home = connection.host.home if connection.subscriptions else None
     response = None if home is None else home.maybe_list(request, reach)
     if response is None:

@@ -418,13 +418,14 @@ class SessionConfig(Section):
 
 
 class ProtectionConfig(Section):
-    """`[protection]`: delays expiry when too many sessions would expire at the same time."""
+    """`[protection]`: delays expiry when most clients fall silent or disconnect together."""
 
     share: Annotated[
-        float, Field(gt=0.0, le=1.0, description="delay expiry if more than this share is due")
+        float, Field(gt=0.0, le=1.0, description="delay expiry if over this share falls silent")
     ] = 0.5
     sessions_min: Annotated[
-        int, Field(ge=1, le=1_000_000, description="never delay expiry below this many sessions")
+        int,
+        Field(ge=1, le=1_000_000, description="fewest sessions for a mass disconnect"),
     ] = 32
     hold_ms: Annotated[int, Field(ge=0, le=3_600_000, description="longest delay of expiry")] = (
         30_000

@@ -82,6 +82,10 @@ class OwnFacts:
         facts.status.details.ClearField("periods")
         machine.add_disk(facts, self.config.data_dir, identity.FILE)
         self._add_files(facts)
+        if (period_ms := self.server.registry.sessions.last_protection_ms) is not None:
+            started_ms, ended_ms = period_ms
+            facts.protection.lasted_ms = int(ended_ms - started_ms)
+            facts.protection.ended_ago_ms = max(0, int(self.server.now_ms() - ended_ms))
         for (port, shortage), episode in self.overload.recent().items():
             facts.overloads.add(shortage=shortage, port=port, turned_away=episode.turned_away)
         for capability, add in with_component(NodeComponents, lambda each: each.facts):
@@ -95,6 +99,10 @@ class OwnFacts:
             facts.warnings.extend(self.process.warnings)
         if self.cluster is not None:
             facts.links.extend(await link_facts(self.cluster, is_thorough=is_thorough))
+            # The rating needs these too, to say why a node that runs is away.
+            for refusals in (self.cluster.acceptor.refusals, self.cluster.refused_registrations):
+                facts.machine.rejected_nodes.update(refusals.recent())
+                facts.machine.rejected_causes.update(refusals.causes())
         facts.answered_ms = self.wall_ms()
         return facts
 
@@ -122,10 +130,6 @@ class OwnFacts:
         found.has_weak_secret = any(map(is_weak, self.secrets.accepted))
         found.is_access_controlled = self.server.access.enforced
         found.certificate_reloads = 0 if self.tls is None else self.tls.reloads
-        if self.cluster is not None:
-            for refusals in (self.cluster.acceptor.refusals, self.cluster.refused_registrations):
-                found.rejected_nodes.update(refusals.recent())
-                found.rejected_causes.update(refusals.causes())
         process = self.process
         if process.reading is None or process.reading.done():
             process.reading = in_thread(lambda: self._read_files(settings), "facts")

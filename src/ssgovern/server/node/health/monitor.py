@@ -19,6 +19,7 @@ from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.health.backups import backup_age
+from ssgovern.server.health.causes import rejections
 from ssgovern.server.health.findings import Finding, Health, found, to_wire
 from ssgovern.server.health.nodes import Facts, check_nodes, check_withdrawn, facts_of, versions_of
 from ssgovern.server.health.placement import health_of
@@ -57,6 +58,11 @@ class HealthMonitor:
     def status(self, *, shards: bool = False) -> ClusterStatus:
         """Return the cluster as this node knows it."""
         return status_from_wire(self._status(native_pb2.ClusterStatusRequest(shards=shards)))
+
+    def has_left(self, node: int) -> bool:
+        """Whether a node has left the cluster for good."""
+        cluster = self._own.cluster
+        return cluster is not None and node in cluster.metadata.state.retired
 
     async def health(
         self, *, is_admin: bool, age_s_max: float = _FRESH_S, wait_s: float | None = None
@@ -117,6 +123,9 @@ class HealthMonitor:
             for node, each in answers.items()
         ]
         findings = list(check_nodes(reports, [n for n in self._live()[1] if n in before]))
+        rejected = rejections(facts_of(reports))
+        absent = (node.node_id for node in self.status().nodes if not node.live)
+        findings += [rejected[node] for node in absent if node in rejected]
         # A node that has given up its roles is not live, and only that node knows why.
         links = (link for each in reports if each.node_id == me for link in each.facts.links)
         away = [NodeId(e.node_id) for e in links if not e.failure and e.node_id not in before]

@@ -24,6 +24,7 @@ from ssgovern.errors import (
     PeerRefusedError,
     RemoteProtocolError,
     UnavailableError,
+    UnsupportedVersionError,
 )
 from ssgovern.model import (
     NodeId,
@@ -466,7 +467,7 @@ class ClusterMembership:
             return await self.candidate.on_request(source, type_, body)
         try:
             granted = await self.candidate.on_request(source, type_, body)
-        except InvalidArgumentError as error:
+        except (InvalidArgumentError, UnsupportedVersionError) as error:
             # `doctor` cannot ask the rejected node itself, which admits no client.
             self.refused_registrations.note(source, error)
             raise

@@ -24,6 +24,7 @@ from ssgovern.model.hosts import folded
 from ssgovern.runtime.file_reader import FileReader
 from ssgovern.server.node.config.keys import TlsConfig
 from ssgovern.server.node.config.topology import is_any, is_loopback
+from ssgovern.transport.priority import mark_as_urgent
 from ssgovern.transport.tls import TlsListener, Trust
 from ssgovern.transport.tls_context import (
     Marks,
@@ -109,11 +110,11 @@ def read_material(config: TlsConfig, wall_ms: int, host: str = "") -> TlsContext
     with suppress(InvalidArgumentError):
         issuers += read_certificates(ca) if ca else []
     chain = _chain(facts, issuers)
-    myself = pinned_context(facts.pem, own)
+    myself = mark_as_urgent(pinned_context(facts.pem, own))
     is_mutual = config.client_auth == "required"
     http2 = listening_context(own, ca, ssl.CERT_REQUIRED if is_mutual else ssl.CERT_NONE)
     http2.set_alpn_protocols(["h2"])
-    dialling = dialling_context(ca, own)
+    dialling = mark_as_urgent(dialling_context(ca, own))
     pem = (
         Path(own.key).read_bytes(),
         Path(own.cert).read_bytes(),

@@ -15,6 +15,7 @@ from support.ports import free_port
 
 from ssgovern.capabilities.configuration.cached_items import CachedItems
 from ssgovern.capabilities.configuration.items_for import PUBLISH, ItemsFor
+from ssgovern.core.registry.silence import Silence
 from ssgovern.errors import (
     InvalidArgumentError,
     OverloadedError,
@@ -98,6 +99,11 @@ class Presence(TcpConnection):
         if self.transport is not None:
             self.transport.write(reason.encode())
         self.disconnect()
+
+    origin = None
+
+    def silence(self, now_s: float) -> Silence:
+        return Silence(0, 1, 1)
 
     def leases(self) -> list[LeaseName]:
         return [] if self._caller is None else [self._name]

@@ -29,6 +29,8 @@ from ssgovern.server.service.guards import Guard
 from ssgovern.server.service.node_guards import DRAIN, UPDATE
 from ssgovern.wire.pb import native_pb2
 
+_DOUBT_CAUSES = ("restarted", "node_lost", "moving", "full", "overloaded")
+
 
 class ActionReport(NamedTuple):
     """The messages about an action on an instance."""
@@ -124,6 +126,8 @@ def _doubts(call: ConsoleCall, delivery: Delivery) -> str:
         doubts.append(say("delivery_rejected", n=delivery.rejected_total))
     if unconfirmed := delivery.lacking_total + delivery.silent_total:
         doubts.append(say("delivery_lacking", n=unconfirmed))
+    causes = {doubt.cause for doubt in delivery.doubts}
+    doubts += (say(f"delivery_{cause}") for cause in _DOUBT_CAUSES if cause in causes)
     if not (delivery.complete or doubts):
         doubts.append(say("delivery_unknown"))
     if ports := "/".join(delivery.unconfirmed_ports):

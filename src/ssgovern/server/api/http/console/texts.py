@@ -156,8 +156,8 @@ OWN_TEXTS = {
     "checks_warning": Text("warning", "警告"),
     "checks_advice": Text("advice", "建议"),
     "why_protected": Text(
-        "Protection is keeping {n} overdue sessions from expiring",
-        "{n} 个会话已超时，因保护机制暂未过期",
+        "Mass expiry protection has started: {n} overdue clients stay listed",
+        "批量过期保护已启动：{n} 个已超时的客户端仍保留在列表中",
     ),
     "why_unchecked": Text("{what} could not be checked: {why}", "无法检查{what}：{why}"),
     "why_moves_one": Text("{n} shard is being moved", "{n} 个分片正在迁移"),
@@ -419,6 +419,23 @@ OWN_TEXTS = {
     ),
     "delivery_lacking": Text(
         "subscribers that have not confirmed the change: {n}", "尚未确认此变更的订阅者：{n}"
+    ),
+    "delivery_restarted": Text(
+        "a node has just restarted, and its subscribers may not be back yet",
+        "有节点刚刚重启，其订阅者可能尚未重新连接",
+    ),
+    "delivery_node_lost": Text(
+        "a node has just failed or left, and its subscribers may still be moving",
+        "有节点刚刚故障或退出，其订阅者可能仍在迁移",
+    ),
+    "delivery_moving": Text(
+        "a node has sent subscribers away, which may not have reached another node yet",
+        "有节点已让订阅者改连其他节点，它们可能尚未连上",
+    ),
+    "delivery_full": Text("a node is full, and has refused clients", "有节点已满，拒绝了客户端"),
+    "delivery_overloaded": Text(
+        "a node is or was just overloaded, and clients may still be waiting for it",
+        "有节点正在或刚刚过载，客户端可能仍在等待",
     ),
     "delivery_unknown": Text(
         "not every node has confirmed that its subscribers have the change",

@@ -104,6 +104,7 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
             silent_total=delivery.silent_total,
             unconfirmed_ports=list(delivery.unconfirmed_ports),
             unreachable_nodes=list(delivery.unanswered),
+            doubts=delivery.explain_doubts(),
         )
     )
 

@@ -160,7 +160,11 @@ def registrar_of(backend: Backend, reach: Reach | None = None) -> Registrar:
             raise
 
     return Registrar(
-        backend.cluster_client, renew_locally=renew_locally, admit_checks=admit_checks, reach=reach
+        backend.cluster_client,
+        renew_locally=renew_locally,
+        admit_checks=admit_checks,
+        reach=reach,
+        via_node=backend.node_id,
     )
 
 

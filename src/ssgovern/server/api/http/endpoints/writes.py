@@ -139,7 +139,7 @@ async def report_check(context: ApiContext, request: ApiRequest) -> Answer:
     assert isinstance(body, parameters.CheckReportAsk), "the operation declares this type"
     name, state = request.path["id"], CheckState[body.state.upper()]
     check_instance_id(name)
-    instance = await Registrar(context.backend.cluster_client).report_check(
+    instance = await leases.registrar_of(context.backend).report_check(
         key_of(request), name, request.path["check"], state, body.output
     )
     shown = instance_body(instance) if request.may_read else None

@@ -39,6 +39,7 @@ from ssgovern.errors import (
 from ssgovern.model.hosts import counted_as
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.server.api.http.port.connection_limits import ConnectionTable
+from ssgovern.server.api.http.port.priorities import HttpPriorities
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, problem_of
 from ssgovern.server.api.http.request import (
@@ -51,14 +52,15 @@ from ssgovern.server.api.http.request import (
     TIME_EXTENSION,
 )
 from ssgovern.server.api.http.sse import not_now
-from ssgovern.transport.admission import PacedAddresses, PortGate
+from ssgovern.transport.admission import PortGate, Refusal
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.http2 import PREFACE
 from ssgovern.transport.listening import Listening, listen
 from ssgovern.transport.overload import Shortage
 from ssgovern.transport.plain_or_tls import PlainOrTls
+from ssgovern.transport.priority import Priority
 from ssgovern.transport.refused_clients import NO_TLS, TLS_HELLO, RefusalLog
-from ssgovern.transport.tls import TlsListener
+from ssgovern.transport.tls import HELLO_HEADER, TlsListener
 
 log = logging.getLogger("ssgovern.http")
 
@@ -109,10 +111,12 @@ class HttpServer:
         ),
         gate: PortGate | None = None,
         wrap: Callable[[asyncio.Protocol], asyncio.Protocol] = lambda protocol: protocol,
+        priority_of: Callable[[bytes], Priority] | None = None,
     ) -> None:
         """`body_bytes_max(method, path)` may allow a route larger bodies than the default.
 
-        `wrap` may put another protocol in front of each connection's own, inside TLS.
+        `wrap` may put another protocol in front of each connection's own, inside TLS. With
+        `priority_of(request)`, the `gate` orders its connections, and refuses them with a 503.
         """
         self.bounds = bounds or Bounds()
         self.room: ConnectionTable[HttpConnection] = ConnectionTable(
@@ -124,7 +128,10 @@ class HttpServer:
         self._full_logged_s = -math.inf
         self._wall_ms = wall_ms
         self._gate, self._wrap = gate, wrap
-        self.paced = (gate and gate.only) or PacedAddresses()
+        self.priorities = None if priority_of is None else HttpPriorities(priority_of)
+        if gate is not None and self.priorities is not None:
+            gate.refusal, gate.priority_of = _OVERLOADED, self.priorities.priority_of
+            gate.is_exempt = self.outside.is_proxy
         self._config = Config(
             app,
             http=HttpConnection,
@@ -234,14 +241,10 @@ class HttpServer:
             self._report_full(connection.address)
             raise OverloadedError(_NO_ROOM)
 
-    def on_poll(self, address: str | None) -> None:
-        """Begin to pace polling programs, and the new connections from an address (ADR 99)."""
-        if self._gate is None or self._gate.only is None or self._stopping:
-            return
-        if self._admitting is None:
+    def on_poll(self) -> None:
+        """Begin to watch for overload at all times, because polls renew leases."""
+        if self._gate is not None and self._admitting is None and not self._stopping:
             self._admitting = asyncio.create_task(self._gate.admission.run(), name="admission")
-        if address is not None:
-            self.paced.add(address)
 
     def make_busy(self, connection: HttpConnection, address: str) -> None:
         """Admit a request, counting its connection against a client address.
@@ -303,6 +306,7 @@ class HttpConnection(HttpToolsProtocol):
         self.address = "?"
         """The peer's address, normalised for per-address limits."""
         self._is_proxy = self._is_admitted = self._has_polled = False
+        self._is_first_read = True
         self._opened_s = self.loop.time()
         self._deadline_s = 0.0
         self._answering: RequestResponseCycle | None = None
@@ -343,7 +347,7 @@ class HttpConnection(HttpToolsProtocol):
         if self.client is not None:
             self.address = counted_as(self.client[0])
             self._is_proxy = self._host.outside.is_proxy(self.client[0])
-            self._is_admitted = self.address in self._host.paced
+            self._is_admitted = not self._is_proxy
         try:
             self._host.opened(self)
         except OverloadedError as error:
@@ -364,6 +368,11 @@ class HttpConnection(HttpToolsProtocol):
             if self._discarded_bytes > limits.HTTP_LINGER_BYTES_MAX:
                 self.transport.abort()
             return
+        if self._is_first_read:
+            self._is_first_read, priorities = False, self._host.priorities
+            hello = self.transport.get_extra_info(HELLO_HEADER)
+            if hello and priorities is not None and self.client is not None:
+                priorities.learn(self.client[0], hello, data)
         if self._in_head:
             self._read_bytes += len(data)
         self._on_receiving()
@@ -474,12 +483,10 @@ class HttpConnection(HttpToolsProtocol):
         hosts = [name for name, _ in self.headers].count(b"host")
         if hosts > 1 or (hosts == 0 and version == "1.1"):
             self._end_with(RemoteProtocolError(f"one Host header is needed, not {hosts}"), 400)
-        if self.url.startswith(_HEALTH):
-            self._host.paced.exempt(self.address)
-        else:
+        if not self.url.startswith(_HEALTH):
             if not self._has_polled and _POLL in self.url:
                 self._has_polled = True
-                self._host.on_poll(None if self._is_proxy else self.address)
+                self._host.on_poll()
             try:
                 self._host.make_busy(self, self._client_address())
             except OverloadedError as error:
@@ -498,7 +505,7 @@ class HttpConnection(HttpToolsProtocol):
             OPENED_EXTENSION: self._opened_s,
             CLOSE_EXTENSION: self._close_unanswered,
             LEFT_EXTENSION: self._call_on_left,
-            PACED_EXTENSION: self.address in self._host.paced,
+            PACED_EXTENSION: self._has_polled and not self._is_proxy,
             ADMITTED_EXTENSION: self._is_admitted,
         }
         self._is_admitted = False
@@ -680,3 +687,9 @@ def _response(error: SsGovernError, status: int) -> bytes:
 
 _NO_TLS = _response(RemoteProtocolError("this port speaks TLS: use https://"), 400)
 """The answer to a client that speaks plain HTTP to a port with TLS."""
+_OVERLOADED = Refusal(
+    _response(
+        OverloadedError("this server is overloaded, and admits clients slowly: try again"), 503
+    )
+)
+"""With TLS there is no alert, because a starter takes only a close for a sign of a running node."""
