@@ -16,7 +16,7 @@ from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.handmade import part_record, registered_record, service_field
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2, raw_pb2
 
-APPLY_VERSION = 9
+APPLY_VERSION = 10
 """The newest supported apply version; see `Record.apply_version`. 7 applies entries as 6 does."""
 APPLY_VERSION_WITH_CHECKS = 2
 """The first apply version that supports health checks.
@@ -42,6 +42,10 @@ APPLY_VERSION_WITH_LASTING_OVERRIDES = 8
 """The first apply version in which overrides outlast the removal of an instance that may return."""
 APPLY_VERSION_WITH_CLOSED_PROPOSALS = 9
 """The first apply version whose entries may have `ConfigEntry.closed_kept`."""
+APPLY_VERSION_WITH_ENDED_LOGINS = 10
+"""The first apply version in which the cluster records the end of a login."""
+APPLY_VERSION_WITH_SEALED_HISTORY = 10
+"""The first apply version in which an entry can encrypt the earlier versions of an item."""
 CHECKS_TAG_BYTE = 0x9A
 """The first byte of the protobuf tag of `Instance.checks`.
 
