@@ -20,6 +20,7 @@ from ssgovern.gateway.body_lengths import body_length_handler
 from ssgovern.gateway.compiling.compiler import RuleCompiler
 from ssgovern.gateway.compiling.model import ProxyIdentity
 from ssgovern.gateway.entries.credentials import Credentials, CredentialWatcher
+from ssgovern.gateway.entries.forwarding import callee_of, compile_server
 from ssgovern.gateway.entries.gateway import (
     GatewayOptions,
     compile_gateway,
@@ -94,6 +95,10 @@ class Gateway:
             )
             for name in sorted(services_named(rules) - {"unknown"})
         }
+        for branch in (it for entry in rules.entries for it in entry.branches if it.address):
+            if branch.target in self.instances:
+                server = compile_server(self.compiler, branch, self.instances[branch.target])
+                callees[callee_of(branch)] = server
         options = GatewayOptions("127.0.0.1", self.port, self.tls_port, self.trusted, str(self.log))
         options = replace(options, **self.options)
         guard, filters = self.compiler.guard(rules), self.compiler.http_filters()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import replace
 
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
@@ -14,8 +14,17 @@ from ssgovern.cli.output import counted
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.names import place_options
 from ssgovern.sdk.client.operating.namesakes import has_namesake
+from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.sdk.client.registry import Registry
-from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.entries import COOKIES_LEAVE, withheld_credentials
+from ssgovern.sdk.rules.language.items import (
+    GATEWAY_ID,
+    KNOWS_ITS_FRONT,
+    WITHHOLDS_CREDENTIALS,
+    DocumentName,
+)
+from ssgovern.sdk.rules.language.model import EntryRule, RuleDocument
+from ssgovern.sdk.rules.language.parsing import read_canonical
 from ssgovern.server.health.findings import Finding, found
 
 
@@ -46,6 +55,12 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                 yield Finding("rule-rejected", "warning", problem, remedy, rejections[0])
             elif name.kind == "entry" and not following:
                 yield no_gateway(registry.namespace, group, name)
+            if name.kind == "entry":
+                version = await RuleStore(registry, group).get(name)
+                for finding in unsafe_edges(
+                    where, read_canonical(version.compiled).document, following
+                ):
+                    yield finding
             if name.kind == "consumer":
                 store = RuleStore(registry, group)
                 current = (e for e in following if e.connected and e.behind_s < REVOCATION_WAIT_S)
@@ -60,6 +75,38 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
         for group, service in services:
             for finding in await unenforced(RuleStore(registry, group), service, visit.now_ms):
                 yield finding
+
+
+def unsafe_edges(
+    where: str, document: RuleDocument | None, followers: Sequence[Subscriber]
+) -> Iterator[Finding]:
+    """Name the entries whose safety depends on something that one of their gateways lacks."""
+    gateways = [it for it in followers if any(f.startswith(GATEWAY_ID) for f in it.features)]
+    entries = [
+        it for it in (document.rules if document else ()) if isinstance(it, EntryRule) and it.on
+    ]
+    for entry in entries:
+        edits = entry.request_headers
+        replaced = {f"header:{name}" for name in (*edits.remove, *dict(edits.set))}
+        leaked = {place for it in entry.branches for place in withheld_credentials(it)} - replaced
+        if leaked and any(WITHHOLDS_CREDENTIALS not in it.features for it in gateways):
+            problem = f"a gateway sends users' credentials to a public host for {where}"
+            remedy = (
+                "upgrade the gateway, which then withholds them. If that host needs them, first"
+                f" write {COOKIES_LEAVE} in the entry's `note`."
+            )
+            detail = f"{entry.id}: {', '.join(sorted(leaked))}"
+            yield Finding("credentials-leave", "warning", problem, remedy, detail)
+        if (entry.allow or entry.deny) and any(
+            KNOWS_ITS_FRONT not in it.features for it in gateways
+        ):
+            problem = f"a gateway may not know its clients' addresses, which {where} checks"
+            remedy = (
+                "start it with `--trusted-proxies NETWORK`, `--trusted-proxies none` or"
+                " `--proxy-protocol NETWORK`. From 0.10, it otherwise refuses this entry's"
+                " requests from proxies and private addresses."
+            )
+            yield Finding("undeclared-balancer", "advice", problem, remedy, entry.id)
 
 
 async def unenforced(store: RuleStore, service: str, now_ms: int) -> list[Finding]:

@@ -131,6 +131,9 @@ def _forwarding(entry: EntryRule) -> Iterator[tuple[str, str]]:
         yield "weights", f"{shares}; the next steps follow the largest share"
     if entry.sticky:
         yield "sticky", "a cookie keeps the client at the instance that answered first"
+    for branch in entry.branches:
+        if places := meaning.withheld_credentials(branch):
+            yield "withheld", f"{branch.target} does not receive {', '.join(places)}"
     if entry.timeout_s:
         yield "timeout", f"a URL has {entry.timeout_s:g}s to answer; then the client gets 504"
 

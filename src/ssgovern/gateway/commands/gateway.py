@@ -35,7 +35,12 @@ from ssgovern.runtime.container import describe_probe
 from ssgovern.sdk.calls.records.state import ServedPlace
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.rules.enforcers.reports import reported_by
-from ssgovern.sdk.rules.language.items import GATEWAY_ID, check_service
+from ssgovern.sdk.rules.language.items import (
+    GATEWAY_ID,
+    KNOWS_ITS_FRONT,
+    WITHHOLDS_CREDENTIALS,
+    check_service,
+)
 
 _TLS_PORT = 8443
 _ASK_S = 5.0
@@ -255,6 +260,9 @@ async def gateway(
             registry = agent_client(target, directory, service, "gateway", zone, on_state)
             id_ = gateway_id(directory, registry.capability("rules").runtime.random_bytes(8))
             features = (*reported_by("gateway", serves=service), GATEWAY_ID + id_)
+            features += (WITHHOLDS_CREDENTIALS,)
+            if options.trusted_proxies or options.is_outermost or options.proxy_protocol:
+                features += (KNOWS_ITS_FRONT,)
             context = AgentContext(registry, key, labels, features, hosts, announce)
             trust = write_trust(directory, upstream_ca)
             layout = GatewayLayout(options, credentials, hosts, recompose)

@@ -26,7 +26,12 @@ from ssgovern.gateway.entries.credentials import Credentials, key_set_of
 from ssgovern.gateway.entries.forwarding import affinity_settings, callee_of
 from ssgovern.model.hosts import MAPPED, network_in
 from ssgovern.sdk.rules.language import model
-from ssgovern.sdk.rules.language.entries import captures_of, encoded_path, header_value_of
+from ssgovern.sdk.rules.language.entries import (
+    captures_of,
+    encoded_path,
+    header_value_of,
+    withheld_credentials,
+)
 from ssgovern.sdk.rules.language.matching import WILDCARD, spans_segments
 
 SCRIPT, TOKENS, ADDRESSES = "ssg-entry", "ssg-jwt", "ssg-addresses"
@@ -210,9 +215,16 @@ def cors_settings(policy: model.CorsPolicy) -> Resource:
 
 
 def script_metadata(
-    entry: model.EntryRule, callees: Mapping[str, CompiledService], *, is_behind_proxies: bool
+    entry: model.EntryRule,
+    callees: Mapping[str, CompiledService],
+    *,
+    is_behind_proxies: bool,
+    doubts_client: bool,
 ) -> Resource:
-    """Return what `entry.lua` reads of an entry without sides."""
+    """Return what `entry.lua` reads of an entry without sides.
+
+    With `doubts_client`, a peer may be a load balancer that the operator has not declared.
+    """
     auth, edits = entry.auth, entry.request_headers
     if entry.address and callee_of(entry) not in callees:
         raise ClosedEntryError(f"{entry.address.host} has no address")
@@ -222,7 +234,7 @@ def script_metadata(
     told: Resource = {"name": header_value_of(entry.id), "is_behind_proxies": is_behind_proxies}
     reserved = [*edits.remove, *dict(edits.set)]
     if auth.keys:
-        told["keys"] = {"places": [dict([each.partition(":")[::2]]) for each in auth.keys.places]}
+        told["keys"] = {"places": _places(auth.keys.places)}
         if auth.keys.consumers:
             told["keys"]["consumers"] = dict.fromkeys(auth.keys.consumers, True)
     if auth.ask:
@@ -238,6 +250,10 @@ def script_metadata(
         reserved += dict(auth.jwt.claims)
         if auth.jwt.audiences:
             told["audiences"] = dict.fromkeys(auth.jwt.audiences, True)
+    if doubts_client and (entry.allow or entry.deny):
+        told["needs_client"] = True
+    if withheld := withheld_credentials(entry):
+        told["withheld"] = _places(withheld)
     if reserved:
         told["reserved"] = {name.replace("_", "-"): name for name in reserved}
     if address := entry.address:
@@ -253,6 +269,10 @@ def script_metadata(
         told["body_bytes_max"] = entry.body_bytes_max
     told |= _action(entry)
     return {"id": digest(told), "entry": told}
+
+
+def _places(places: Iterable[str]) -> list[Resource]:
+    return [dict([place.partition(":")[::2]]) for place in places]
 
 
 def _action(entry: model.EntryRule) -> Resource:

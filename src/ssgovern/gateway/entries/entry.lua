@@ -117,10 +117,26 @@ local function clean_forwarded(request, headers)
   local address = stream:downstreamRemoteAddress()
   -- Only an address from `x-forwarded-for` has no port. Others are the connection's own, or
   -- come from the PROXY protocol, whose sender passes on the client's headers unchecked.
-  if not address:find(":0$") then
+  if address:find(":0$") then
+    headers:remove("ssg-ignored")
+  else
     headers:replace("x-forwarded-proto", stream:downstreamSslConnection() and "https" or "http")
   end
   name_client(headers, address:match("^%[(.*)%]") or address:match("^[^:]*"))
+end
+
+local PRIVATE = {"^10%.", "^192%.168%.", "^172%.1[6-9]%.", "^172%.2%d%.", "^172%.3[01]%.",
+  "^100%.6[4-9]%.", "^100%.[7-9]%d%.", "^100%.1[01]%d%.", "^100%.12[0-7]%.", "^169%.254%.",
+  "^f[cd]%x%x:", "^fe80:"}
+
+-- Whether the peer may be an undeclared balancer. One for TCP adds no header, but is a neighbour.
+local function may_be_balancer(headers, entry)
+  if headers:get("ssg-ignored") then return true end
+  if entry.is_behind_proxies then return false end
+  for _, network in ipairs(PRIVATE) do
+    if headers:get("x-forwarded-for"):find(network) then return true end
+  end
+  return false
 end
 
 local has_warned_of_proxy = false
@@ -128,8 +144,9 @@ local has_warned_of_proxy = false
 local function warn_of_proxy(headers)
   has_warned_of_proxy = true
   io.stderr:write("warning: X-Forwarded-For from " .. (headers:get("x-forwarded-for") or "a peer")
-    .. " is ignored, so limits, `allow` and `deny` take all its users for one client. If it is your"
-    .. " load balancer, name it with --trusted-proxies. If you have none, use --trusted-proxies none\n")
+    .. " is ignored, so limits take all its users for one client, and entries with `allow` or `deny`"
+    .. " refuse them. If it is your load balancer, name it with --trusted-proxies or --proxy-protocol."
+    .. " If you have none, use --trusted-proxies none\n")
 end
 
 -- Returns the first key, and removes all keys so that the service does not receive them.
@@ -308,6 +325,10 @@ function envoy_on_request(request)
   local mapped = (headers:get("x-forwarded-for") or ""):match("^::ffff:(%d+%.[%d.]+)$")
   if mapped then name_client(headers, mapped) end
   if not has_warned_of_proxy and headers:get("ssg-ignored") then warn_of_proxy(headers) end
+  if entry.needs_client and may_be_balancer(headers, entry) then
+    if not has_warned_of_proxy then warn_of_proxy(headers) end
+    return refuse(request, "403", "The client's address is not known: the gateway needs --trusted-proxies.")
+  end
   if entry.reserved then remove_forged(headers, entry.reserved) end
   if not is_admitted(request, headers, entry) then return end
   if entry.answer then return pass_on(request, entry.answer, entry.body) end
@@ -316,6 +337,7 @@ function envoy_on_request(request)
   end
 
   headers = request:headers()
+  if entry.withheld then take_key(headers, entry.withheld) end
   if entry.back then name_way_back(request, headers, entry) end
   if entry.strip or entry.pieces or entry.base or entry.status then
     local path, query = rewritten(headers, entry)

@@ -300,7 +300,10 @@ def _ways(
 
     def settings_of(branch: EntryRule) -> tuple[Resource, Resource]:
         is_behind = bool(options.trusted_proxies)
-        told = admitting.script_metadata(branch, callees, is_behind_proxies=is_behind)
+        doubts = not (options.is_outermost or options.proxy_protocol)
+        told = admitting.script_metadata(
+            branch, callees, is_behind_proxies=is_behind, doubts_client=doubts
+        )
         settings = admitting.filter_settings(branch, credentials)
         if callee := forwarding.callee_of(branch):
             # Envoy decides by a request's first route which filters it passes.

@@ -282,10 +282,10 @@ def _cleaning(options: GatewayOptions) -> Resource:
     client = "%DOWNSTREAM_REMOTE_ADDRESS_WITHOUT_PORT%"
     if options.sends_real_ip:
         added["x-real-ip"] = client
+    if not options.is_outermost:
+        ignored = {"key": IGNORED_HEADER, "value": "%REQ(x-forwarded-for):1%"}
+        changes.append({"append": {"header": ignored}})
     if not options.trusted_proxies:
-        if not options.is_outermost:
-            ignored = {"key": IGNORED_HEADER, "value": "%REQ(x-forwarded-for):1%"}
-            changes.append({"append": {"header": ignored}})
         changes.append({"remove": "x-forwarded-for"})
         added["x-forwarded-for"] = client
     for name, value in added.items():

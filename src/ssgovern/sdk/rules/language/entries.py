@@ -14,6 +14,7 @@ from urllib.parse import quote, unquote, unquote_plus
 from ssgovern.sdk.rules.language.matching import (
     WILDCARD,
     is_template,
+    parse_address,
     spans_segments,
     split_negated,
 )
@@ -47,6 +48,11 @@ FORGEABLE = (
 
 Guard = tuple[Authentication, tuple[str, ...], tuple[str, ...], str]
 OPEN: Guard = Authentication(), (), (), ""
+COOKIES_LEAVE = "cookies-leave"
+"""In an entry's `note`, lets credentials pass. A gateway closes an entry with a field that it does
+not know, so a field could not be set before the gateway's upgrade."""
+_CREDENTIALS = ("header:cookie", "header:authorization", "header:x-api-key")
+_INSIDE = (".local", ".localhost", ".internal", ".svc", ".lan", ".consul")
 
 
 def header_value_of(entry_id: str) -> str:
@@ -62,6 +68,18 @@ def guard_of(entry: EntryRule) -> Guard:
 def is_barrier(entry: EntryRule) -> bool:
     """Whether an entry refuses some requests or all, which later entries must then not receive."""
     return guard_of(entry) != OPEN or (entry.answer is not None and entry.answer.status >= 400)
+
+
+def withheld_credentials(branch: EntryRule) -> list[str]:
+    """Return the places, such as `header:cookie`, that an entry keeps from its public host."""
+    if branch.address is None or COOKIES_LEAVE in branch.note:
+        return []
+    host = branch.address.host
+    address = parse_address(host)
+    if not (address.is_global if address else "." in host and not host.endswith(_INSIDE)):
+        return []
+    tokens = branch.auth.jwt.places if branch.auth.jwt else ()
+    return [*dict.fromkeys((*_CREDENTIALS, *(it for it in tokens if not it.startswith("cookie:"))))]
 
 
 def ambiguous_at(entries: Iterable[EntryRule]) -> str:

@@ -31,6 +31,8 @@ BROWSER_STEP = "ssg-browser-step="
 
 Older clients would skip a rule with a new field, and they ignore a note.
 """
+WITHHOLDS_CREDENTIALS, KNOWS_ITS_FRONT = "withholds-credentials", "knows-its-front"
+"""Features of a gateway. The second means that its operator has said what stands in front of it."""
 GATEWAY_ID = "gateway-id:"
 """Begins the feature by which a gateway names its record."""
 _REST = rf"({'|'.join(KINDS)})(?:\.({PART}))?"
