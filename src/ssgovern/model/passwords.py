@@ -7,6 +7,7 @@ form. Invariant: the cost is linear in the text's length.
 from __future__ import annotations
 
 import re
+from collections.abc import Iterator, Sequence
 
 HIDDEN = "******"
 
@@ -35,6 +36,12 @@ _FORMS = [
         r"^(?P<kept>\s*)[A-Za-z0-9+/]{40,}={0,2}$",
     )
 ]
+_OPENING = re.compile(
+    rf"""(?P<indent>[\s-]*+)["']?[\w.-]{{0,200}}{_NAME}["']?\s*+[=:]\s*+"""
+    r"""(?:(?P<block>[|>][\d+-]*)?\s*(?:\#.*)?$|(?P<quotes>"{3}|'{3})|.*(?P<joined>\\)$)"""
+)
+"""A line after which a password goes on, in YAML, TOML or properties."""
+_NESTED_KEY = re.compile(r"""[\s-]*+["']?[\w.-]+["']?:(?:\s|$)""")
 
 
 def is_credential(key: str) -> bool:
@@ -44,7 +51,52 @@ def is_credential(key: str) -> bool:
 
 def without_passwords(text: str) -> str:
     """Return a text with each password replaced by `HIDDEN`. The lines stay as they are."""
-    lines = text.split("\n")
+    return "\n".join(hidden_lines(text.split("\n")))
+
+
+def hidden_lines(lines: Sequence[str]) -> list[str]:
+    """Like `without_passwords`, for the lines of one text."""
+    shown = [*lines]
+    for number in _continuations(lines):
+        shown[number] = lines[number][: _indent(lines[number])] + HIDDEN
     for form in _FORMS:
-        lines = [form.sub(rf"\g<kept>{HIDDEN}", line) for line in lines]
-    return "\n".join(lines)
+        shown = [form.sub(rf"\g<kept>{HIDDEN}", line) for line in shown]
+    return shown
+
+
+def passwords_in(text: str) -> list[str]:
+    """Return the parts of a one-line text that `without_passwords` hides."""
+    return [
+        found[0].removeprefix(found["kept"]) for form in _FORMS for found in form.finditer(text)
+    ]
+
+
+def _continuations(lines: Sequence[str]) -> Iterator[int]:
+    """Yield the indexes of the lines that go on with a password from an earlier line."""
+    opening: re.Match[str] | None = None
+    for number, line in enumerate(lines):
+        if opening is not None and line.strip():
+            is_inside = _indent(line) > len(opening["indent"])
+            if opening["quotes"] or opening["joined"]:
+                yield number
+                is_last = (
+                    opening["quotes"] in line if opening["quotes"] else line.rstrip()[-1] != "\\"
+                )
+                opening = None if is_last else opening
+                continue
+            is_listed = _indent(line) == len(opening["indent"]) and line.lstrip().startswith("- ")
+            if (
+                is_inside
+                if opening["block"]
+                else (is_inside or is_listed) and not _NESTED_KEY.match(line)
+            ):
+                yield number
+                continue
+        if line.strip():
+            opening = _OPENING.match(line.rstrip())
+            if opening and opening["quotes"] and line.count(opening["quotes"]) > 1:
+                opening = None
+
+
+def _indent(line: str) -> int:
+    return len(line) - len(line.lstrip())

@@ -64,3 +64,24 @@ def test_other_values_stay(text: str) -> None:
 def test_a_key_is_known_by_its_last_word() -> None:
     assert all(map(is_credential, ("jwt.key", "mail.pass", "signKey", "DB_PASSWORD", "a[secret]")))
     assert not any(map(is_credential, ("monkey", "bypass", "keys.size")))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "jwt:\n  secret: |\n    Hush\n\n    a: Hush\n  ttl: 5m",
+        "jwt:\r\n  secret: >-  # rotated\r\n    Hush\r\n  ttl: 5m",
+        "password:\n  Hush\nttl: 5m",
+        "api-key:\n- Hush\n- Hush\nttl: 5m",
+        "- token: |\n    Hush\n  ttl: 5m",
+        "token:\n  ttl: 5m",
+        "db.password=Hush\\\n  Hush\\\nHush\nttl: 5m",
+        'secret = """\nHush\nHush"""\nttl: 5m',
+        'secret = """Hush"""\nttl: 5m',
+    ],
+)
+def test_a_password_of_several_lines_is_hidden_and_the_next_key_is_not(text: str) -> None:
+    shown = without_passwords(text)
+    assert "Hush" not in shown
+    assert shown.endswith("ttl: 5m")
+    assert shown.count("\n") == text.count("\n")

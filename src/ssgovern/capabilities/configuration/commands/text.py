@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import difflib
+import re
 import shutil
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, nullcontext
 from itertools import zip_longest
 from pathlib import Path
@@ -27,11 +28,13 @@ from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
 )
+from ssgovern.model.passwords import hidden_lines
 from ssgovern.sdk.configuration import limits
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.content import check_size
 from ssgovern.sdk.configuration.syntax import check_syntax
 
+_HEADER_LINES = 2
 _TONES = {"+": "good", "-": "bad", "@": "dim"}
 _GUTTER = " | "
 _MARGIN_COLUMNS = 7
@@ -131,14 +134,22 @@ def show_difference(
     older: str = "present",
     newer: str = "new",
     *,
-    shown: Callable[[str], str] = str,
+    with_passwords: bool = False,
 ) -> None:
-    """Print a difference as `diff -u` does. `shown` may hide parts of each line."""
-    lines = difflib.unified_diff(
-        old.splitlines(), new.splitlines(), f"{name} {older}", f"{name} {newer}", lineterm=""
-    )
-    for line in lines:
-        click.echo(toned(line[:1] + shown(line[1:]), _TONES.get(line[:1], ""), sys.stdout))
+    """Print a difference as `diff -u` does. It hides passwords, because it may end up in a log."""
+    before, after = old.splitlines(), new.splitlines()
+    shown = (before, after) if with_passwords else (hidden_lines(before), hidden_lines(after))
+    numbers = [0, 0]
+    lines = difflib.unified_diff(before, after, f"{name} {older}", f"{name} {newer}", lineterm="")
+    for position, line in enumerate(lines):
+        sign, text = line[0], line
+        if sign == "@":
+            numbers = [int(first) for first in re.findall(r"[-+](\d+)", line)]
+        elif position >= _HEADER_LINES:
+            side = int(sign == "+")
+            text = sign + shown[side][numbers[side] - 1]
+            numbers = [numbers[0] + (sign != "+"), numbers[1] + (sign != "-")]
+        click.echo(toned(text, _TONES.get(sign, ""), sys.stdout))
 
 
 def show_side_by_side(old: str, new: str, older: str, newer: str) -> None:

@@ -18,7 +18,7 @@ from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.console.proposals import replacement_warnings
 from ssgovern.capabilities.configuration.console.queries import forget_item
 from ssgovern.capabilities.configuration.console.searches import forget_survey
-from ssgovern.capabilities.configuration.content.difference import shown_difference
+from ssgovern.capabilities.configuration.content.difference import previewed_difference
 from ssgovern.capabilities.configuration.environments.comparing import Pairs, Place, compare
 from ssgovern.capabilities.configuration.environments.differences import (
     ItemContent,
@@ -36,7 +36,6 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, check_name, valid_key
-from ssgovern.model.passwords import without_passwords
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.configuration.documents import version_from_wire
 from ssgovern.sdk.configuration.drafts import new_version
@@ -126,9 +125,7 @@ async def _review(site: Site, call: ConsoleCall) -> Response:
     compared = None
     if not it.present.secret:
         contents = it.present.content, it.wanted.content
-        compared = await site.worker_queue.do(
-            _ASKER, shown_difference, *contents, without_passwords
-        )
+        compared = await site.worker_queue.do(_ASKER, previewed_difference, *contents)
     warnings = await replacement_warnings(call, stored, [it.key])
     warnings += await stored.warnings(it.key, it.wanted)
     return html(piece("config_promotion", it.key, it.changed, compared, warnings, it.seen))

@@ -12,6 +12,7 @@ from itertools import groupby, zip_longest
 from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.content.marking import Marked, alike, marked
+from ssgovern.model.passwords import hidden_lines
 
 _CONTEXT = 3
 """Lines shown before and after a change."""
@@ -104,16 +105,28 @@ def is_binary(content: bytes) -> bool:
         return True
 
 
-def shown_difference(
-    before: str | bytes, after: str | bytes, shown: Callable[[str], str] = str
+def shown_difference(before: str | bytes, after: str | bytes) -> Diff:
+    """Return a side-by-side diff, truncated for display."""
+    return _shown(before, after, list)
+
+
+def previewed_difference(before: str | bytes, after: str | bytes) -> Diff:
+    """Like `shown_difference`, without passwords. A changed one shows as a changed line."""
+    return _shown(before, after, hidden_lines)
+
+
+def _shown(
+    before: str | bytes, after: str | bytes, shown: Callable[[Sequence[str]], list[str]]
 ) -> Diff:
-    """Return a side-by-side diff, truncated for display. `shown` may first hide parts of a line."""
     if any(isinstance(each, bytes) and is_binary(each) for each in (before, after)):
         return Diff([], 0, is_binary=before != after)
     old, new = (each.decode() if isinstance(each, bytes) else each for each in (before, after))
     all_rows, rows, marks_left = side_by_side(difference(old, new)), [], _MARKED_ROWS_MAX
+    # Lines are numbered from 1.
+    old_lines, new_lines = (["", *shown(text.splitlines())] for text in (old, new))
     for row in all_rows[:_ROWS_MAX]:
-        left, right = (each and each._replace(text=shown(each.text)) for each in row)
+        left = row[0] and row[0]._replace(text=old_lines[row[0].old])
+        right = row[1] and row[1]._replace(text=new_lines[row[1].new])
         is_long = any(each and len(each.text) > _MARKED_CHARS_MIN for each in row)
         if left and right and left.sign == "-" and is_long and marks_left:
             parts, marks_left = marked(left.text, right.text), marks_left - 1

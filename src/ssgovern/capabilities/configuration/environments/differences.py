@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from itertools import starmap
 from typing import Literal, NamedTuple
 
-from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.difference import Diff, previewed_difference
 from ssgovern.capabilities.configuration.content.marking import Marked, marked
 from ssgovern.capabilities.configuration.environments.keys import (
     KeyValue,
@@ -22,7 +22,7 @@ from ssgovern.capabilities.configuration.environments.keys import (
 from ssgovern.capabilities.configuration.environments.ordering import misplaced
 from ssgovern.capabilities.configuration.environments.problems import KeyProblem
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.model.passwords import HIDDEN, is_credential, without_passwords
+from ssgovern.model.passwords import HIDDEN, is_credential, passwords_in, without_passwords
 
 
 class ItemContent(NamedTuple):
@@ -62,6 +62,8 @@ class ItemDifference(NamedTuple):
     """The two values of each of `changed`, with their differences marked."""
     reordered: Sequence[str] = ()
     """Keys of a map that are on the other side of a pattern. They leave the status `same`."""
+    hidden_changed: Sequence[str] = ()
+    """The keys of `changed` that differ in a password."""
 
     @property
     def rank(self) -> int:
@@ -101,11 +103,7 @@ def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDif
         old, new = (each.content.replace(b"\r\n", b"\n") for each in (target, source))
         if old.rstrip(b"\n") == new.rstrip(b"\n"):
             return result._replace(status="same", problem="")
-        return (
-            result
-            if is_secret
-            else result._replace(lines=shown_difference(old, new, without_passwords))
-        )
+        return result if is_secret else result._replace(lines=previewed_difference(old, new))
 
     def row(own: KeyValue | None, other: KeyValue | None) -> KeyDifference:
         values = (each and (HIDDEN if is_secret else _shown(each)) for each in (own, other))
@@ -124,6 +122,9 @@ def _difference(group: str, source: ItemContent, target: ItemContent) -> ItemDif
         respelled=[*filter(None, starmap(_respelled, both))],
         reordered=[*map(_encodable, dict.fromkeys(misplaced(ours, theirs).values()))],
         marks=[marked(each.source or "", each.target or "") for each in changed],
+        hidden_changed=[
+            _encodable(own.label) for own, other in both if _passwords(own) != _passwords(other)
+        ],
     )
 
 
@@ -147,6 +148,17 @@ def _shown(key: KeyValue) -> str:
             (f"{inner}: " if inner else "") + (HIDDEN if is_hidden else without_passwords(value))
         )
     return _encodable("\n".join(lines))
+
+
+def _passwords(key: KeyValue) -> list[str]:
+    """Return the parts of a value that `_shown` hides."""
+    return [
+        password
+        for flat, value in key.entries
+        for password in (
+            [value] if is_credential(flat) or is_credential(key.key) else passwords_in(value)
+        )
+    ]
 
 
 def _encodable(text: str) -> str:
