@@ -29,8 +29,8 @@ def _start_gateway(site: CompanySite) -> None:
     )
     spring = "".join(("spring.cloud.gateway.routes:\n", *routes))
     zuul = "".join(f"zuul.routes.{name}: /to/{name}/**\n" for name in _CALLEES)
-    site.apply(site.imported("spring-cloud-gateway", spring))
-    site.apply(site.imported("zuul", zuul) + "part: zuul")
+    site.apply(site.imported("spring-cloud-gateway", spring, "--no-login-filter"))
+    site.apply(site.imported("zuul", zuul, "--no-login-filter") + "part: zuul")
     site.start("gateway", f"sh {site.root}/cluster/gateway/start.sh")
 
 

@@ -213,10 +213,10 @@ class CompanySite:
     def apply(self, *documents: str) -> None:
         self.run("rules apply -", "\n---\n".join(documents))
 
-    def imported(self, product: str, settings: str) -> str:
+    def imported(self, product: str, settings: str, options: str = "") -> str:
         """Return our rules for another product's settings."""
         (self.root / f"{product}.yaml").write_text(settings)
-        return self.run(f"rules import --from {product} {product}.yaml")
+        return self.run(f"rules import --from {product} {product}.yaml {options}")
 
     def grant(self, service: str, options: str = "") -> str:
         """Return a token with the least rights of a service."""

@@ -24,6 +24,7 @@ REST = "- {id: rest, uri: 'lb://web', predicates: ['Path=/**']}\n"
 class Imported:
     def __init__(self, *texts: str, tool: Any = spring_cloud_gateway, **options: Any) -> None:
         files = {str(number): each for number, each in enumerate(texts)}
+        options = {"is_public": True} | options
         found = convert(partial(tool.carry_over, **options), files, "", values_in=tool.values_in)
         self.notes = "\n".join(found.notes)
         pieces = split_documents(found.text) if found.rules else ()
@@ -382,3 +383,21 @@ def test_a_file_without_routes_is_an_error(tool: Any, text: str) -> None:
     """It does not pass for an empty gateway."""
     with pytest.raises(InvalidArgumentError):
         Imported(text, tool=tool)
+
+
+@pytest.mark.parametrize(
+    ("tool", "settings"),
+    [
+        (
+            spring_cloud_gateway,
+            "spring.cloud.gateway.routes: [{id: a, uri: 'lb://a', predicates: [Path=/a/**]}]",
+        ),
+        (zuul, "zuul.routes.a: /a/**"),
+    ],
+)
+def test_routes_are_closed_until_the_user_rules_out_a_login_filter(tool, settings) -> None:
+    """A gateway that checks logins only in its Java code must not become public."""
+    closed = Imported(settings, tool=tool, is_public=False)
+    assert "403" in closed.way("/a/b")
+    assert "--no-login-filter" in closed.notes
+    assert Imported(settings, tool=tool, is_public=True).way("/a/b").startswith("a/")

@@ -1,6 +1,6 @@
 """What the importers of gateways share: a route as entries, with its time-outs and retries.
 
-Invariants: if a guard of a route is not carried over, its entries refuse every request; entries are
+Invariants: unless a route is known to have no guard, its entries refuse every request; entries are
 tried in the order of their routes.
 """
 
@@ -11,7 +11,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass, field
 from urllib.parse import unquote, urlsplit
 
-from ssgovern.capabilities.rules.checking import hazards
 from ssgovern.capabilities.rules.importers.conversion import (
     Conversion,
     NotCarriedError,
@@ -20,13 +19,14 @@ from ssgovern.capabilities.rules.importers.conversion import (
 )
 from ssgovern.capabilities.rules.importers.path_changes import PathChange, Rewriter, Rewriting
 from ssgovern.capabilities.rules.importers.spring_patterns import HostPatterns, path_pattern
-from ssgovern.sdk.rules.language.entries import header_value_of
+from ssgovern.sdk.rules.language.entries import COOKIES_LEAVE, header_value_of, withheld_credentials
 from ssgovern.sdk.rules.language.matching import parse_address
 from ssgovern.sdk.rules.language.model import EntryRule, swapped_prefixes
 from ssgovern.sdk.rules.language.parsing import parse_document
 from ssgovern.sdk.rules.language.values import RuleSyntaxError
 
 EVERYBODY = ["0.0.0.0/0", "::/0"]
+_UNSTATED = "unstated"
 _EVERY_HOST = HostPatterns([], [], is_exact=True)
 
 
@@ -64,10 +64,11 @@ class ForeignRoute:
 class EntryWriter:
     """Adds routes to a conversion in the order in which the other gateway tries them."""
 
-    def __init__(self, conversion: Conversion, security: str) -> None:
+    def __init__(self, conversion: Conversion, security: str, *, is_public: bool) -> None:
+        """`security` names the settings that hint at a login. `is_public` is the user's word."""
         self.conversion = conversion
         self.gateway = conversion.service or "gateway"
-        self._security = security
+        self._security = security or ("" if is_public else _UNSTATED)
         self._earlier: list[tuple[list[str], list[str]]] = []
         """The hosts of each route so far, and those of its document."""
         self._parts: dict[tuple[str, ...], str] = {}
@@ -81,7 +82,13 @@ class EntryWriter:
         if not self._earlier:
             return
         remark = self.conversion.remark
-        if self._security:
+        if self._security == _UNSTATED:
+            remark(
+                "CLOSED: a filter in the gateway's code may check logins, which its settings do "
+                "not show, so every entry denies all addresses. Replace each 'deny' by an 'auth'. "
+                "If no filter checks logins, import again with --no-login-filter"
+            )
+        elif self._security:
             remark(
                 f"CLOSED: the settings under '{self._security}' suggest that the gateway checks a "
                 "log-in in its code, so every entry denies all addresses. Replace each 'deny' by "
@@ -89,7 +96,7 @@ class EntryWriter:
             )
         else:
             remark(
-                "filters in the gateway's code are not in its settings: if they check tokens, "
+                "filters in the gateway's code are not in its settings: if they "
                 "remove headers or change paths, add that to the entries before you apply them"
             )
         remark(
@@ -130,9 +137,11 @@ class EntryWriter:
                 rule = _parsed(each, hosts)
                 if route.rewrites_back and "forward" in each and swapped_prefixes(rule):
                     each["rewrite-back"] = True
-                if outside := hazards.outside_receivers(rule):
-                    each.update(hazards.without_cookies(each))
-                    self.conversion.note(f"{outside[0]} no longer receives your users' cookies")
+                for branch in filter(withheld_credentials, rule.branches):
+                    self.conversion.note(
+                        f"{branch.target} no longer receives your users' cookies and credentials:"
+                        f" if it needs them, write {COOKIES_LEAVE} in the entry's `note`"
+                    )
         except NotCarriedError as error:
             route.faults.append(str(error))
         if route.faults and not (route.guards or (is_barrier and not self._security)):

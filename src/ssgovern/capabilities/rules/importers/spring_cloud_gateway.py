@@ -31,13 +31,19 @@ from ssgovern.capabilities.rules.importers.spring_settings import (
 __all__ = ["carry_over", "values_in"]
 
 
-def carry_over(values: list[Any], conversion: Conversion, schemes: Sequence[str] = ()) -> None:
+def carry_over(
+    values: list[Any],
+    conversion: Conversion,
+    schemes: Sequence[str] = (),
+    *,
+    is_public: bool = False,
+) -> None:
     """Convert the settings under `spring.cloud.gateway`, in any version's place.
 
     `schemes` are the project's own schemes that name a service, as `lb` does.
     """
     tree, security = settings_of(values, conversion)
-    writer = EntryWriter(conversion, security)
+    writer = EntryWriter(conversion, security, is_public=is_public)
     own = section(tree, "spring.cloud.gateway")
     servlet = [section(own.raw, "mvc"), section(own.raw, "server.webmvc")]
     merged = {name: each for name, each in own.raw.items() if name not in ("server", "mvc")}

@@ -31,12 +31,12 @@ __all__ = ["carry_over", "values_in"]
 _SENSITIVE = ["Cookie", "Set-Cookie", "Authorization"]
 
 
-def carry_over(values: list[Any], conversion: Conversion) -> None:
+def carry_over(values: list[Any], conversion: Conversion, *, is_public: bool = False) -> None:
     """Convert the settings under `zuul`."""
     tree, security = settings_of(values, conversion)
     if not (zuul := section(tree, "zuul")):
         return
-    writer = EntryWriter(conversion, security)
+    writer = EntryWriter(conversion, security, is_public=is_public)
     with conversion.converting("the settings", zuul):
         context = section(tree, "server").text("contextPath")
         context = path_prefix(section(tree, "server.servlet").text("contextPath", context))
