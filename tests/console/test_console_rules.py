@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
+from urllib.parse import quote
 
 import httpx
 import pytest
@@ -410,3 +412,35 @@ def test_a_rule_shows_who_enforces_it(
         answer = page.request.get(f"{api}/services/default/cart/rules/{path}").json()
         statuses = {each["rule"]: each["status"] for each in answer["statuses"]}
         assert statuses["cart.limit.status#own"] == "not-enforced"
+
+
+def test_a_harmful_change_needs_its_checkbox(
+    guarded: Guarded, opened: Opened, accessible: Callable[[Page], None]
+) -> None:
+    """Both an editor and a single button send their request again, with the accepted code."""
+    off = "kind: switch\nservice: risky\nrules:\n- {name: rush}\n"
+    on, item = off.replace("rush", "rush, on: true"), "@risky/ssg-rules.switch.yaml"
+    items = guarded.registry.configuration
+
+    def accept(page: Page) -> None:
+        dialog, version = page.locator("#hazards"), items.get(item).version
+        expect(dialog).to_contain_text("risky.switch#rush is on, and this turns it off")
+        accessible(page)
+        dialog.get_by_role("button", name="Make the change").click()
+        expect(dialog).to_be_visible()
+        assert items.get(item).version == version
+        dialog.get_by_role("checkbox", name="switch-off").check()
+        dialog.get_by_role("button", name="Make the change").click()
+        wait_until(lambda: items.history(item)[0].accepted == ("switch-off",))
+
+    items.publish(item, on)
+    page = opened("/rules/default/default/risky/edit?kind=switch")
+    fill(page, content=off)
+    expect(page.locator("#reviewed [data-warning=switch-off]")).to_be_visible(timeout=90_000)
+    page.locator("#publish").click()
+    accept(page)
+    expect(page).to_have_url(re.compile("/risky$"))
+    items.publish(item, on)
+    page = opened(f"/config/default/default/{quote(item, safe='')}")
+    confirm(page, "Delete")
+    accept(page)

@@ -165,22 +165,10 @@ def test_a_restore_revives_a_key_only_on_request(
         rule = fields.replace("KEY", f"'{digest_of('secret')}'")
         text = f"{{kind: consumer, service: {name.service}, rules: [{{name: ann, {rule}}}]}}"
         assert run(rules_node, "apply", "-", text=text).exit_code == 0
-    with pytest.raises(InvalidArgumentError, match="API keys of ann"):
+    with pytest.raises(InvalidArgumentError, match="#ann gets a revoked API key back"):
         run(rules_node, "restore", name.title, "1")
     run(rules_node, "delete", name.title)
-    with pytest.raises(InvalidArgumentError, match="--revive-keys"):
+    with pytest.raises(InvalidArgumentError, match="--accept key-revived"):
         registry.configuration.restore(name.item, 2)
     for words in (["3"], ["2", "--revive-keys"], ["1"]):
         assert "published" in run(rules_node, "restore", name.title, *words).stdout
-
-
-def test_an_old_file_that_revives_a_key_warns(rules_node: NodeProcess) -> None:
-    """Regression: applying a file again undid a revocation without a word."""
-
-    def warns(*secrets: str) -> bool:
-        rule = f"{{name: ann, keys: {[digest_of(each) for each in secrets]}}}"
-        text = f"{{kind: consumer, service: old-file, rules: [{rule}]}}"
-        return "revoked API keys of ann" in run(rules_node, "apply", "-", text=text).stderr
-
-    assert not any(warns(*each) for each in ("a", "ab", "b", "bc"))
-    assert warns(*"abc")

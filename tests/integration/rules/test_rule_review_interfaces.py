@@ -1,4 +1,4 @@
-"""Every warning's mistake gets the same answer at every interface."""
+"""Every mistake that is only advice gets the same warning at every interface."""
 
 from __future__ import annotations
 
@@ -43,12 +43,7 @@ def rule(kind: str, service: str, fields: str, *earlier: Mistake) -> Mistake:
     return Mistake((*(each for one in earlier for each in one.texts), text))
 
 
-def consumer(gateway: str, key: str, *earlier: Mistake) -> Mistake:
-    return rule("consumer", gateway, f"name: c{key}, keys: ['sha256:{key * 64}']", *earlier)
-
-
 _SPLIT = "split: [{to: {version: v1}, weight: 1}, {to: {version: 'v*'}, weight: 1}]"
-_GUARDED = "match: {path: /admin/*}, forward: orders, auth: keys}, {forward: orders"
 MISTAKES = {
     "address-as-service": rule("call", "localhost", "timeout: 1s"),
     "host-with-port": rule("call", "'example.com:443'", "timeout: 1s"),
@@ -60,20 +55,6 @@ MISTAKES = {
     "unknown-service": rule("limit", "ordres", "rate: 1/s"),
     "unknown-receiver": rule("alarm", "told", "name: a, when: {metric: p99, above: 1s}, tell: x"),
     "no-down-alarm": rule("alarm", "quiet", "name: a, when: {metric: error-ratio, above: 5%}"),
-    "switch-off": rule("switch", "s", "name: a", rule("switch", "s", "name: a, on: true")),
-    "key-revived": consumer("g1", "a", consumer("g1", "a"), consumer("g1", "b")),
-    "open-entry": rule("entry", "g2", _GUARDED),
-    "any-audience": rule(
-        "entry", "g3", "forward: orders, auth: {jwt: {issuer: 'https://id.test'}}"
-    ),
-    "cookies-leave": rule("entry", "g4", "forward: 'https://api.example.com'"),
-    "any-consumer": rule(
-        "entry",
-        "g5",
-        "forward: orders, auth: keys",
-        consumer("g5", "a"),
-        consumer("g5, part: b", "b"),
-    ),
     "mixed-protocols": rule("entry", "g6", "forward: mixed"),
     "held-streams": rule("entry", "g7", "forward: streams, max-body: 1MB"),
     "unsticky-split": rule(
@@ -269,7 +250,7 @@ def test_a_dropped_trial_a_misplaced_item_and_a_stated_intent(interfaces: Interf
     assert interfaces.items.review("a.yaml", "a: 2") == ()
     assert [each.code for each in publish("a: 3").warnings] == ["trial-dropped"]
     assert [e.code for e in publish("a: 1", group="DEFAULT_GROUP").warnings] == ["nacos-group"]
-    meant = rule("entry", "g4", "forward: 'https://api.example.com', note: cookies-leave")
+    meant = rule("entry", "g4", "forward: mixed, note: mixed-protocols")
     assert interfaces.items.review(meant.item(), meant.texts[-1]) == ()
 
 

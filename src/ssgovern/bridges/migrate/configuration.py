@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 
 from ssgovern.bridges.migrate.bridge import is_outage
 from ssgovern.bridges.migrate.item_steps import ItemStep, OldItem, comment_for, step_for
@@ -42,7 +43,9 @@ class ItemCopier:
         *,
         is_dry: bool = False,
         title: str = "ss-govern",
+        accept: Collection[str] = (),
     ) -> None:
+        self._accept = accept
         self._title = title
         self._source = source
         self._ours = ours
@@ -140,11 +143,6 @@ class ItemCopier:
                 detail += ", awaits approval" if waits else f", version {published.version}"
             action = "add" if ours is None else "change"
             self._progress.item(action, old.group, old.name, detail, self._title)
-            if old.is_secret and ours is not None and not ours.secret:
-                self._progress.note(
-                    f"config {old.group}/{old.name} has earlier versions in clear;"
-                    " `ss-govern config purge` drops them"
-                )
 
     async def _newest(self, old: OldItem) -> ConfigVersion | None:
         """Look up an item that is missing from ss-govern's listing in its version history.
@@ -177,6 +175,7 @@ class ItemCopier:
                 labels=labels,
                 if_version=0 if ours is None else ours.version,
                 secret=old.is_secret or None,
+                accept=self._accept,
             )
 
         try:

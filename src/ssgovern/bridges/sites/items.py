@@ -24,6 +24,7 @@ from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 from ssgovern.model.namespaces import NAMESPACES_GROUP
 from ssgovern.protocols.consul.labels import LOCK_INDEX
 from ssgovern.sdk.configuration.configuration import Configuration
+from ssgovern.sdk.configuration.hazards import SEVERITIES
 from ssgovern.sdk.configuration.values import ConfigItem
 from ssgovern.sdk.rules.language.items import DocumentName
 
@@ -76,7 +77,11 @@ class SiteItems:
         self._our_mappings: dict[str, tuple[int, int]] = {}
         self._denied: set[tuple[str, str]] = set()
         self._steps = 0
-        self.step = ItemCopier(self, ours, origin_of(site), wanted, progress, title=THIS_SITE).step
+        # The home site has judged each change, and a copy must follow it.
+        copier = ItemCopier(
+            self, ours, origin_of(site), wanted, progress, title=THIS_SITE, accept=SEVERITIES
+        )
+        self.step = copier.step
 
     async def read_items(self, wanted: NameFilter) -> list[OldItem]:
         """Return the items to copy. Mappings are merged here instead of being returned."""

@@ -5,6 +5,7 @@ a version without an audience ends the trial.
 
 Invariants: versions are numbered from 1 without gaps, and a deletion counts as a version. The
 present version is kept however old it is. Secret content is stored encrypted and is never pushed.
+The earlier versions of a secret item are secret too, even before they have been encrypted.
 """
 
 from __future__ import annotations
@@ -157,6 +158,17 @@ class Item(Topic[PushedVersion]):
         encoded = self.encoded(number)
         return pb.ConfigVersion.FromString(encoded) if encoded else None
 
+    def shown(self, number: int) -> pb.ConfigVersion | None:
+        """Like `decoded`, for a reader: a version is marked as secret if the item has become so."""
+        version = self.decoded(number)
+        if version is not None and self.conceals(number):
+            version.secret = True
+        return version
+
+    def conceals(self, number: int) -> bool:
+        """Whether the item's secrecy covers a version. The present one is pushed as it is."""
+        return self.is_secret and number != self.number_of(PRESENT)
+
     def append(self, version: pb.ConfigVersion, encoded: bytes) -> None:
         """Store the next version. The caller updates the documents."""
         self.stored.append(encoded)
@@ -168,7 +180,7 @@ class Item(Topic[PushedVersion]):
             self.key_ids = {**self.key_ids, self.last: version.key_id}
 
     def replace(self, version: pb.ConfigVersion) -> None:
-        """Replace a stored version with its re-encrypted copy."""
+        """Replace a stored version with its encrypted copy."""
         self.stored[version.version - self.oldest] = encode(version)
         self.key_ids = {**self.key_ids, version.version: version.key_id}
         if version.version == self.last:

@@ -18,10 +18,11 @@ from functools import partial
 from typing import TYPE_CHECKING, TypeAlias, TypeVar
 
 from google.protobuf.message import Message
+from starlette.datastructures import QueryParams
 from starlette.types import Scope
 
 from ssgovern.capabilities.configuration import guards
-from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
+from ssgovern.capabilities.configuration.content.audit_diff import acceptance_changes, purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.namespace_directory import NamespaceDirectory
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
@@ -40,6 +41,7 @@ from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.content import INVALID_AS, check_size
+from ssgovern.sdk.configuration.hazards import codes_in
 from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.sdk.configuration.releases import rolled_back
 from ssgovern.sdk.configuration.review import as_published
@@ -87,11 +89,15 @@ class ItemsFor:
     _fitness: Fitness | None = None
     """Set for the clients of other registries, which do not wait for a primary as the SDK does."""
     _workers: WorkerQueue | None = None
+    accepted: Sequence[str] = ()
+    """The codes of the hazards that the caller accepts for its changes."""
 
     @classmethod
     def request(cls, port: HttpPort, scope: Scope) -> ItemsFor:
-        """Act for the caller of the HTTP API or the console."""
-        return cls(port.backend, actor_of(port.access, scope), _workers=port.worker_queue)
+        """Act for the caller of the HTTP API or the console, with the URL's `accept`."""
+        accepted = codes_in(QueryParams(scope.get("query_string", b"")).getlist("accept"))
+        actor = actor_of(port.access, scope)
+        return cls(port.backend, actor, _workers=port.worker_queue, accepted=accepted)
 
     @classmethod
     def client(cls, context: ProtocolContext, caller: Caller, operation: str = "") -> ItemsFor:
@@ -411,9 +417,10 @@ class ItemsFor:
                 await self._maybe_seal(item, each.version, None)
             raw = await self._raw(key.namespace)
             made = await raw.release_versions(
-                key.service, wanted, group=key.group, author=self._actor.name
+                key.service, wanted, group=key.group, author=self._actor.name, accept=self.accepted
             )
-            permit.changes = [(it.item, str(it.before), str(it.version)) for it in made.members]
+            members = ((it.item, str(it.before), str(it.version)) for it in made.members)
+            permit.changes = [*acceptance_changes(self.accepted), *members]
         return made
 
     async def roll_back(self, key: ServiceKey, release: str, comment: str) -> ConfigRelease:
@@ -437,6 +444,7 @@ class ItemsFor:
             item=key_to_wire(key), version=version, secret=secret, force=force
         )
         request.version.author, request.version.credential = self._actor.name, self._credential
+        request.version.accepted.extend(self.accepted)
         if self._has_from_nacos(PUBLISH, key):
             await self._keep_from_nacos(key, request.version)
             if (guarded := key.service.removesuffix(SCHEMA)) not in ("", key.service):

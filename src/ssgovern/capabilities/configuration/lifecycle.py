@@ -1,4 +1,4 @@
-"""Sets up the configuration service of a node, and starts its background task."""
+"""Sets up the configuration service of a node, and starts its background tasks."""
 
 from __future__ import annotations
 
@@ -55,4 +55,5 @@ async def run(context: RunContext[ConfigService, ConfigurationSettings]) -> Asyn
             key_id,
         )
     context.start(settling.settle_releases(service, context.cluster), "releases")
+    context.start(service.sealing.run(), "sealing")
     yield

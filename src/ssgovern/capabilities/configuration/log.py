@@ -72,6 +72,8 @@ class Items(Part):
         self.proposals = Proposals()
         self.closed_proposals = Proposals()
         self.preparing = PreparedItems(self)
+        self.maybe_in_clear: dict[ServiceKey, None] = {}
+        """Soft state: the secret items that `sealing` has yet to search for content in clear."""
 
     def apply(self, at: LogPosition, time_ms: int, body: bytes) -> Outcome:
         entry = pb.ConfigEntry.FromString(body)
@@ -96,7 +98,7 @@ class Items(Part):
         entry = pb.ConfigEntry.FromString(body)
         match entry.WhichOneof("change"):
             case "resealed":
-                return Described(key_from_wire(entry.resealed.item), "encrypted with another key")
+                return Described(key_from_wire(entry.resealed.item), "versions encrypted")
             case "purged":
                 return Described(key_from_wire(entry.purged.item), "old versions purged")
             case "release":
@@ -156,6 +158,8 @@ class Items(Part):
 
         item.append(version, encoded)
         item.compact(entry.versions_kept or 1, entry.kept_after_ms)
+        if item.is_secret:
+            self.maybe_in_clear[key] = None
         clear_content(version)
         return Outcome(encoded=version.SerializeToString(), before=previous)
 
@@ -305,6 +309,8 @@ class Items(Part):
             clear_content(entry.version)
         self.closed_proposals.put(key, proposal_of(entry))
         self.closed_proposals.trim(key, kept, status.at_ms)
+        if entry.open:
+            self.maybe_in_clear[key] = None
 
     def all_proposals(self) -> Iterator[tuple[ServiceKey, StoredProposal]]:
         """Yield the pending proposals and then the closed ones, each with its item."""
@@ -378,7 +384,7 @@ class Items(Part):
         return outcome
 
     def _resealed(self, resealed: pb.ConfigResealed) -> Outcome:
-        """Store versions that were encrypted again with another key.
+        """Store versions that were encrypted with another key, or for the first time.
 
         Subscribers need no push, because they never receive the encrypted form of a version.
         """
@@ -454,6 +460,8 @@ class Items(Part):
             item = self.get_or_create(key)
             item.revision = max(item.restore(saved.versions[:]), saved.revision)
             self.update_companion(item)
+            if item.is_secret:
+                self.maybe_in_clear[key] = None
 
     def validate(self, now: int) -> None:
         super().validate(now)
@@ -521,4 +529,4 @@ def _name_of(key: ServiceKey) -> model_pb2.ServiceKey:
 
 def _reseal(version: pb.ConfigVersion, new: pb.ConfigVersion) -> None:
     version.key_id, version.content = new.key_id, new.content
-    version.checksum = new.checksum
+    version.checksum, version.secret = new.checksum, True

@@ -13,9 +13,10 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards, required_rights
-from ssgovern.capabilities.configuration.content.audit_diff import purge_changes
+from ssgovern.capabilities.configuration.content.audit_diff import acceptance_changes, purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
+from ssgovern.capabilities.configuration.review.refusal import check_hazards
 from ssgovern.capabilities.configuration.review.warnings import may_warn, review
 from ssgovern.capabilities.configuration.service import VersionDraft
 from ssgovern.capabilities.configuration.validating.formats import claim_on
@@ -67,18 +68,35 @@ def _publish(call: NativeRequest[pb.PublishConfigRequest]) -> None:
         response.may_warn = had_trial or may_warn(name, response.version)
         guards.on_published(permit, response)
         call.service.namespaces.on_published(name)
+        if response.version.secret:
+            call.service.sealing.is_due.set()
         permit.changes = partial(call.service.changes_of, name, outcome)
         if call.is_node and not response.unchanged:
             add_changes(response, permit.changes())
         return response
 
-    def propose(_call: NativeRequest[Any], draft: VersionDraft) -> None:
+    def propose(draft: VersionDraft) -> None:
         publish = partial(call.service.publish, call.request, draft)
         call.propose(publish, partial(answer, draft.has_trial))
         # The log entry has its own copy of the content, so do not hold it until the commit.
         del call.request
 
-    _validated(call, call.request, propose)
+    _validated(call, call.request, partial(_unless_harmful, call.request, propose, None))
+
+
+def _unless_harmful(
+    request: pb.PublishConfigRequest,
+    propose: Callable[[VersionDraft], None],
+    release: pb.ConfigAttempt | None,
+    call: NativeRequest[Any],
+    draft: VersionDraft,
+) -> None:
+    if request.approved:
+        # A rollout's trial was checked when it began, and its rollback must get through.
+        propose(draft)
+        return
+    name, version = draft.location.name, draft.entry.published.version
+    check_hazards(call, name, request.version, version, partial(propose, draft), release)
 
 
 def _check(call: NativeRequest[pb.PublishConfigRequest]) -> None:
@@ -220,6 +238,7 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
         response = published(proposal, outcome)
         permit.has_effect = not response.unchanged
         if permit.has_effect:
+            call.service.sealing.is_due.set()
             changes = [("proposal", str(request.proposal), ""), ("comment", "", request.comment)]
             if request.refused:
                 changes.append(("decision", "", "withdrawn" if is_own else "refused"))
@@ -235,9 +254,12 @@ def _decide(call: NativeRequest[pb.DecideConfigRequest]) -> None:
         # A proposal that is not pending may have been approved by an earlier try of this request.
         wanted = pb.ReadConfigProposalRequest(item=item, proposal=request.proposal)
         with suppress(NotFoundError):
-            return required_rights.check_proposal(
-                call, call.service.proposals.read(wanted), propose
-            )
+            proposal = call.service.proposals.read(wanted)
+            # Its siblings may have changed since, but the item itself has not, as with an edit.
+            version = proposal.version
+            version.keep.proposal = True
+            check = partial(check_hazards, call, key_from_wire(item), version, version, propose)
+            return required_rights.check_proposal(call, proposal, check)
     return propose()
 
 
@@ -296,7 +318,7 @@ def _rotate(call: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
     permit = call.permit = guards.ROTATE_KEY.admit(call.actor)
     if not call.try_admit():
         return
-    found = call.service.next_resealing(call.request)
+    found = call.service.sealing.next_rotation(call.request)
     if found is None:
         permit.end()
         call.reply(pb.RotateConfigKeyResponse())
@@ -307,7 +329,7 @@ def _rotate(call: NativeRequest[pb.RotateConfigKeyRequest]) -> None:
         next_page_token=str(found.shard),
     )
     permit.has_effect = False
-    call.propose(partial(call.service.reseal, found), lambda _proposal, _outcome: answer)
+    call.propose(partial(call.service.sealing.propose, found), lambda _proposal, _outcome: answer)
 
 
 def _purge(call: NativeRequest[pb.ConfigPurged]) -> None:
@@ -398,7 +420,7 @@ def step_response(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigRespo
 
 
 def _admit_step(call: NativeRequest[Any], key: model_pb2.ServiceKey) -> Permit:
-    """Pass the guard for a step of a release. Only the deciding step has an effect."""
+    """Pass the guard for a step of a release. Only the decision and acceptances are audited."""
     permit = call.permit = guards.RELEASE.admit(call.actor, key_from_wire(key))
     permit.has_effect = False
     return permit
@@ -410,11 +432,16 @@ def _begin(call: NativeRequest[pb.ConfigBegun]) -> None:
 
 
 def _prepare(call: NativeRequest[pb.PrepareConfigRequest]) -> None:
-    def propose(_call: NativeRequest[Any], draft: VersionDraft) -> None:
-        call.propose(partial(call.service.prepare, call.request, draft), step_response)
+    request = call.request
+    permit = _admit_step(call, request.publish.item)
 
-    _admit_step(call, call.request.publish.item)
-    _validated(call, call.request.publish, propose)
+    def propose(draft: VersionDraft) -> None:
+        permit.changes = acceptance_changes(draft.entry.published.version.accepted)
+        permit.has_effect = bool(permit.changes)
+        call.propose(partial(call.service.prepare, request, draft), step_response)
+
+    check = partial(_unless_harmful, request.publish, propose, request.attempt)
+    _validated(call, request.publish, check)
 
 
 def _decide_release(call: NativeRequest[pb.ConfigReleaseDecided]) -> None:
@@ -428,7 +455,12 @@ def _decide_release(call: NativeRequest[pb.ConfigReleaseDecided]) -> None:
 
 def _settle(call: NativeRequest[pb.ConfigSettled]) -> None:
     _admit_step(call, call.request.item)
-    call.propose(partial(call.service.releases.settle, call.request), step_response)
+
+    def answer(proposal: Proposal, outcome: Outcome) -> pb.ReleaseConfigResponse:
+        call.service.sealing.is_due.set()
+        return step_response(proposal, outcome)
+
+    call.propose(partial(call.service.releases.settle, call.request), answer)
 
 
 def _read_release(call: NativeRequest[pb.ReadConfigReleaseRequest]) -> None:

@@ -25,6 +25,7 @@ from ssgovern.sdk.configuration import limits
 from ssgovern.server.service import validation
 from ssgovern.server.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.server.service.registry import RegistryService
+from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 
@@ -106,11 +107,18 @@ class ProposalReads:
         return None if found is None else found.person
 
     def described(self, part: Items, proposal: StoredProposal) -> pb.ConfigProposal:
-        """Return a proposal with its content and its present status."""
+        """Return a proposal with its content and status. It is secret while its item is."""
         entry = proposal.published
         status = entry.status if entry.HasField("status") else self._status(part, entry)
+        item = part.topics.get(topic_of(CONFIG, key_from_wire(entry.item)))
+        is_secret = item is not None and item.is_secret
+        entry.version.secret = entry.version.secret or is_secret
         return pb.ConfigProposal(
-            item=entry.item, version=entry.version, base=entry.if_version, status=status
+            item=entry.item,
+            version=entry.version,
+            base=entry.if_version,
+            status=status,
+            makes_public=is_secret and entry.open,
         )
 
     def _status(self, part: Items, entry: pb.ConfigPublished) -> Status:

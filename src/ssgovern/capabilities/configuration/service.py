@@ -1,4 +1,4 @@
-"""A node's configuration use cases: publish, read, list, approve, purge, rotate keys.
+"""A node's configuration use cases: publish, read, list, approve and purge.
 
 Shares the log and placement of `RegistryService`. Independent of connections and protocols.
 """
@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Iterator, Mapping
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import finding
@@ -29,7 +29,9 @@ from ssgovern.capabilities.configuration.log import Items
 from ssgovern.capabilities.configuration.namespace_directory import NamespaceDirectory
 from ssgovern.capabilities.configuration.proposal_reads import ProposalReads
 from ssgovern.capabilities.configuration.releasing.release_steps import ReleaseSteps
+from ssgovern.capabilities.configuration.releasing.releases import attempt_from_wire
 from ssgovern.capabilities.configuration.requests import check_search, copy_checked, copy_kept
+from ssgovern.capabilities.configuration.sealing import Sealing
 from ssgovern.capabilities.configuration.secrets import Keys, used_keys
 from ssgovern.capabilities.configuration.validating.formats import (
     Compilation,
@@ -66,13 +68,10 @@ from ssgovern.server.service import validation
 from ssgovern.server.service.audit import Changed
 from ssgovern.server.service.placement import ALL_SHARDS, check_holds, mask_from_wire
 from ssgovern.server.service.registry import RegistryService
-from ssgovern.wire.codec import key_from_wire, key_to_wire
+from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import health_pb2
 from ssgovern.wire.records import APPLY_VERSION_WITH_CLOSED_PROPOSALS, APPLY_VERSION_WITH_PURGES
-
-if TYPE_CHECKING:
-    from google.protobuf.internal.containers import RepeatedCompositeFieldContainer
 
 _logger = logging.getLogger("ssgovern.config")
 
@@ -91,13 +90,6 @@ class VersionDraft(NamedTuple):
     has_trial: bool = False
 
 
-class Resealing(NamedTuple):
-    """Re-encrypted versions and their shard."""
-
-    shard: ShardId
-    resealed: pb.ConfigResealed
-
-
 class ConfigService:
     """Serves one node's configuration requests: reads items and proposes changes to the log."""
 
@@ -109,6 +101,7 @@ class ConfigService:
         self.secrets_unfit_s = 0
         """How long the ports of an unfit node go on serving secrets."""
         self.proposals = ProposalReads(registry)
+        self.sealing = Sealing(registry, lambda: self.keys, self._propose)
         self.releases = ReleaseSteps(registry, self._propose)
         self.is_protected: Callable[[ServiceKey], bool] = lambda _: False
         """Whether publishing an item requires a second person's approval."""
@@ -204,16 +197,12 @@ class ConfigService:
         format_ = claim.format()
         if format_.labels and not version.restores:
             version.labels.update(format_.labels(name))
-        if item is not None and version.restores and format_.check_restore and not request.force:
-            format_.check_restore(source.compiled, _replaced_by_restore(item))
         siblings: tuple[bytes, ...] = ()
         # Siblings are the other items with the claimed prefix, such as a service's other rule
         # documents. A restore is not checked against them: it must succeed even if they have
         # changed since the restored version.
         if not (request.force or version.restores):
-            items = (each for each in self._claimed(key, claim.prefix) if each.key != key)
-            present = filter(None, (each.present for each in items))
-            siblings = tuple(each.compiled for each in present if each.compiled)
+            siblings = self.siblings(name, claim.prefix)
         compilation = Compilation(format_, name, siblings)
         return Validation(text, self._decrypted_text(counterpart, schema), compilation=compilation)
 
@@ -221,6 +210,22 @@ class ConfigService:
         pattern = Pattern(topic.namespace, topic.group, prefix)
         keys = self._registry.directories.like(topic.group).matching(pattern)
         return filter(None, map(self._item, keys))
+
+    def siblings(
+        self, name: ServiceKey, prefix: str, release: pb.ConfigAttempt | None = None
+    ) -> tuple[bytes, ...]:
+        """Return the compiled siblings of an item, as a release that is being prepared has them."""
+        key = topic_of(CONFIG, name)
+        versions = {item.key: item.present for item in self._claimed(key, prefix)}
+        if release is not None and (part := self._part(shard_of(*key))) is not None:
+            for other, prepared in part.preparing.prepared.items():
+                is_sibling = other[:2] == key[:2] and other.service.startswith(prefix)
+                if is_sibling and prepared.attempt == attempt_from_wire(release):
+                    versions[other] = prepared.published.version
+        versions.pop(key, None)
+        return tuple(
+            version.compiled for version in versions.values() if version and version.compiled
+        )
 
     def in_force(self, name: ServiceKey, prefix: str) -> dict[ServiceKey, list[pb.ConfigVersion]]:
         """Return the present and trial versions of a claimed item and its siblings, by name."""
@@ -344,8 +349,15 @@ class ConfigService:
         # Check again that this node may write the shard, which may have moved during validation.
         self._registry.placement.check_write(shard)
         item = self._items(shard).get(key)
+        version, present = draft.entry.published.version, item and item.present
         if _is_secret(item, request):
-            self._seal(key, item, draft.entry.published.version)
+            if version.HasField("audience") and present and not present.secret:
+                raise InvalidArgumentError(
+                    f"a trial cannot make {key.service} secret, because its present version would"
+                    " stay in clear: publish it as a secret to all programs first",
+                    field="secret",
+                )
+            self._seal(key, item, version)
         elif request.HasField("secret"):
             draft.entry.published.open = True
 
@@ -401,7 +413,7 @@ class ConfigService:
         if request.before:
             _add_history(response, item, request.before)
             return response
-        version = item.decoded(request.version) if request.version else item.present
+        version = item.shown(request.version) if request.version else item.present
         if version is None:
             reason = f"has no version {request.version}" if request.version else "was deleted"
             raise NotFoundError(
@@ -413,15 +425,19 @@ class ConfigService:
         response.versions.append(version)
         return response
 
+    def item_named(self, name: ServiceKey) -> Item | None:
+        """Return an item from this node's shards."""
+        return self._item(topic_of(CONFIG, name))
+
     def newest_of(self, name: ServiceKey) -> pb.ConfigVersion | None:
         """Return an item's last version, which may be a deletion, from this node's shards."""
-        item = self._item(topic_of(CONFIG, name))
+        item = self.item_named(name)
         return None if item is None else item.decoded(item.last)
 
     def own_version(self, topic: ServiceKey, number: int, revision: int) -> pb.ConfigVersion | None:
         """Return a version if this node has it. A version never changes, so any copy will do."""
         item = self._items(shard_of(*topic)).get(topic)
-        version = None if item is None else item.decoded(number)
+        version = None if item is None else item.shown(number)
         return version if version is not None and version.revision == revision else None
 
     def groups(self, namespace: str, reach: Reach | None) -> list[str]:
@@ -566,66 +582,6 @@ class ConfigService:
         if self.keys.fault:
             facts.rejected_files["config.keys_file"] = self.keys.fault
 
-    def next_resealing(self, request: pb.RotateConfigKeyRequest) -> Resealing | None:
-        """Re-encrypt the next batch of versions that are still encrypted with an old key.
-
-        The current key is the first in the node's list of keys. A batch belongs to one item.
-        Returns None if no such version is left in the requested shards, which this node must hold.
-        Raises ConfigError if a version cannot be decrypted.
-        """
-        shards = mask_from_wire(request.shards) or ALL_SHARDS
-        check_holds(self._registry.placement, shards)
-        first = self.keys.first
-        begin = int(request.page_token) if request.page_token.isdecimal() else 0
-        for shard in range(begin, SHARDS):
-            part = self._part(shard) if shards >> shard & 1 else None
-            if part is None:
-                continue
-            for key, item in part.topics.items():
-                if any(key_id != first for key_id in item.key_ids.values()):
-                    return Resealing(ShardId(shard), self._resealed(key, item, first))
-            for key, each in part.all_proposals():
-                if each.key_id not in ("", first):
-                    resealed = pb.ConfigResealed(item=each.published.item)
-                    self._reseal(key, each.published.version, resealed.proposals)
-                    return Resealing(ShardId(shard), resealed)
-        return None
-
-    def _resealed(self, key: ServiceKey, item: Item, first: str) -> pb.ConfigResealed:
-        plain = key._replace(group=split_group(key.group)[1])
-        resealed = pb.ConfigResealed(item=key_to_wire(plain))
-        filled_bytes = 0
-        for number, key_id in item.key_ids.items():
-            if key_id == first:
-                continue
-            encoded = item.encoded(number)
-            filled_bytes += len(encoded)
-            if resealed.versions and filled_bytes > config_limits.CONFIG_CONTENT_BYTES_MAX:
-                break
-            self._reseal(key, pb.ConfigVersion.FromString(encoded), resealed.versions)
-        return resealed
-
-    def _reseal(
-        self,
-        key: ServiceKey,
-        version: pb.ConfigVersion,
-        resealed: RepeatedCompositeFieldContainer[pb.ConfigVersion],
-    ) -> None:
-        self.keys.open(key, version)
-        self.keys.seal(key, version)
-        resealed.add(
-            version=version.version,
-            proposal=version.proposal,
-            key_id=version.key_id,
-            content=version.content,
-            checksum=version.checksum,
-        )
-
-    def reseal(self, resealing: Resealing, waiter: Waiter) -> None:
-        """Propose re-encrypted versions to the log."""
-        self._registry.placement.check_write(resealing.shard)
-        self._propose(resealing.shard, pb.ConfigEntry(resealed=resealing.resealed), waiter)
-
     def _propose(self, shard: ShardId, entry: pb.ConfigEntry, waiter: Waiter) -> None:
         body = entry.SerializeToString(deterministic=True)
         self._registry.propose_encoded(shard, len(body), CONFIG, body, waiter)
@@ -662,13 +618,6 @@ def _source_of(item: Item | None, version: pb.ConfigVersion) -> pb.ConfigVersion
     return item.decoded(version.restores)
 
 
-def _replaced_by_restore(item: Item) -> list[bytes]:
-    """Return the compiled versions in force, or for a deleted item, the last one that was."""
-    earlier = filter(None, map(item.decoded, range(item.last, item.oldest - 1, -1)))
-    last = next((e for e in earlier if not (e.deleted or e.HasField("audience"))), None)
-    return [each.compiled for each in (last, item.decoded(item.number_of(TRIAL))) if each]
-
-
 def _repeats(item: Item, version: pb.ConfigVersion) -> bool:
     """Whether a new version has the content and type of the item's newest one."""
     newest = item.decoded(item.last) if version.checksum == item.checksum else None
@@ -681,7 +630,7 @@ def _add_history(response: pb.ReadConfigResponse, item: Item, before: int) -> No
     oldest = max(item.oldest, newest - config_limits.CONFIG_VERSIONS_PAGE_MAX + 1)
     filled_bytes = 0
     for number in range(newest, oldest - 1, -1):
-        version = item.decoded(number)
+        version = item.shown(number)
         assert version is not None, "versions have no gaps"
         response.versions.append(without_content(version))
         filled_bytes += response.versions[-1].ByteSize()

@@ -1,18 +1,18 @@
 """The node's review of changed rules: what they undo, and how they fit what runs.
 
-The warnings that need only the documents are in `checking/warnings.py`.
+The warnings that need only the documents are in `checking/warnings.py` and `checking/harm.py`.
 """
 
 from __future__ import annotations
 
 import json
-from collections.abc import AsyncIterator, Iterator, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
 from contextlib import suppress
 from functools import partial
 
 from ssgovern.capabilities.configuration.review.changes import ItemChange, ReviewContext
-from ssgovern.capabilities.rules.checking import hazards, warnings
-from ssgovern.capabilities.rules.checking.documents import gained_keys
+from ssgovern.capabilities.rules.checking import harm, hazards, warnings
+from ssgovern.capabilities.rules.checking.hazards import Hazard
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
 from ssgovern.capabilities.rules.enforcement.of_sentinel import offer_of
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
@@ -21,11 +21,13 @@ from ssgovern.errors import NotFoundError
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
 from ssgovern.model.namespaces import may_be_mistaken
 from ssgovern.sdk.client.operating.namesakes import has_namesake
+from ssgovern.sdk.configuration.hazards import KEY_REVIVED
 from ssgovern.sdk.configuration.namespaces import holds_anything
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
+    GATEWAY_KINDS,
     AlarmRule,
     EntryRule,
     RuleDocument,
@@ -33,8 +35,8 @@ from ssgovern.sdk.rules.language.model import (
 from ssgovern.sdk.rules.language.parsing import read_canonical
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
-_SWITCH_SHOWN_S = 86_400
-"""A switch that has been off for longer is no news."""
+_COMPARED_INLINE_MAX = 30
+"""The most rules of a gateway that are compared on the event loop."""
 
 
 async def review(
@@ -42,18 +44,23 @@ async def review(
 ) -> AsyncIterator[ChangeWarning]:
     """Yield the warnings about rule documents that change together."""
     changes = [e for e in changes if not (e.after and e.after.author.startswith(ROLLOUT_AUTHOR))]
+    by_service: dict[ServiceKey, list[ItemChange]] = {}
     for change in changes:
-        for code, message in _without_look_ups(context, change):
-            yield ChangeWarning(code, message, change.key.service)
-        if revived := await _revived_keys(context, change):
-            yield ChangeWarning("key-revived", revived, change.key.service)
+        if (name := DocumentName.from_item(change.key.service)) and name.kind in GATEWAY_KINDS:
+            by_service.setdefault(change.key._replace(service=name.service), []).append(change)
+        for warning in _without_look_ups(context, change):
+            yield warning
+    for gateway, of_gateway in by_service.items():
+        async for warning in _of_gateway(context, gateway, of_gateway):
+            yield warning
+    for change in changes:
         if lost := await _lost_in_sentinel(context, change):
             yield ChangeWarning("lost-in-sentinel", lost, change.key.service)
     for group in dict.fromkeys(each.key.group for each in changes):
         changed = {e.key.service: _document(e.after) for e in changes if e.key.group == group}
         around, documents = _Surroundings(context, group), [*filter(None, changed.values())]
         others = await around.related(documents, but=[*changed])
-        for warning in warnings.of_documents(documents, others, context.now_s):
+        for warning in warnings.of_documents(documents, others):
             yield warning
         for document in documents:
             async for code, message in around.mismatches(document):
@@ -64,38 +71,76 @@ def _document(version: ConfigVersion | None) -> RuleDocument | None:
     return None if version is None else read_canonical(version.compiled).document
 
 
-def _without_look_ups(context: ReviewContext, change: ItemChange) -> Iterator[tuple[str, str]]:
-    before, after = _document(change.before), _document(change.after)
-    if after is not None:
-        yield from warnings.of_document(after, context.now_s)
-    changed_s = change.after.published_at_ms / 1000 if change.after and change.after.version else 0
-    if before and before.kind == "switch" and not 0 < changed_s < context.now_s - _SWITCH_SHOWN_S:
-        # They may have been turned on in an emergency, after the publisher's file was written.
-        kept = [rule.name for rule in after.rules if rule.on] if after else []
-        for rule in before.rules:
-            if rule.in_force(context.now_s) and rule.name not in kept:
-                name = rule.id if context.allows("config-read", change.key) else "that was on"
-                yield warnings.SWITCH_OFF, f"this turns off the switch {name}"
+def _documents(versions: Iterable[ConfigVersion | None]) -> list[RuleDocument]:
+    return [*filter(None, map(_document, versions))]
 
 
-async def _revived_keys(context: ReviewContext, change: ItemChange) -> str:
-    """Warn if a version brings back API keys that were revoked after its text was written."""
+def _without_look_ups(context: ReviewContext, change: ItemChange) -> Iterator[ChangeWarning]:
+    before, after = _documents([change.before]), _documents([change.after])
+    for document in after:
+        for code, message in warnings.of_document(document, context.now_s):
+            yield ChangeWarning(code, message, change.key.service)
+    if not change.is_published:
+        for hazard in harm.switches_turned_off(before, after, context.now_s):
+            yield hazard.warning(needs_acceptance=True)
+
+
+async def _of_gateway(
+    context: ReviewContext, gateway: ServiceKey, changes: Sequence[ItemChange]
+) -> AsyncIterator[ChangeWarning]:
+    """Yield the hazards of a gateway's changed entries and consumers.
+
+    A publisher learns of every hazard for which the primary would refuse it, even if the rule is in
+    a document that it may not read.
+    """
+
+    def allows(right: str, item: str) -> bool:
+        return context.allows(right, gateway._replace(service=item))
+
+    store, items = RuleStore(context.registry, gateway.group), {it.key.service for it in changes}
+    is_publisher = all(allows("config-publish", item) for item in items)
+    siblings = [
+        listed
+        for listed in await store.listed(gateway.service)
+        if listed.name.kind in GATEWAY_KINDS and listed.name.item not in items
+        if is_publisher or allows("config-read", listed.name.item)
+    ]
+    others = _documents(stored.version for stored in await store.read(siblings))
+    before = [*_documents(change.before for change in changes), *others]
+    after = [*_documents(change.after for change in changes), *others]
+    for change in changes:
+        for hazard in await _revived_keys(context, change, before):
+            yield hazard.warning(needs_acceptance=not change.is_published)
+    if sum(len(it.rules) for it in after if it.kind == "entry") > _COMPARED_INLINE_MAX:
+        exposed = await context.workers.do(
+            context.reader, harm.exposures, before, after, context.now_s
+        )
+    else:
+        exposed = harm.exposures(before, after, context.now_s)
+    is_draft = not all(change.is_published for change in changes)
+    for hazard, is_new in exposed:
+        warning = hazard.warning(needs_acceptance=is_new and is_draft)
+        is_visible = warning.item in items or allows("config-read", warning.item)
+        if not hazard.is_noted and (is_new or is_visible):
+            yield warning
+
+
+async def _revived_keys(
+    context: ReviewContext, change: ItemChange, before: Sequence[RuleDocument]
+) -> list[Hazard]:
+    """Return the keys that a version brings back, unless its publisher has accepted that."""
     items, (_, group, name) = context.registry.configuration, change.key
-    after, present = _document(change.after), [*filter(None, [_document(change.before)])]
-    if not (after and change.after and (gained := gained_keys([after], present))):
-        return ""
-    revived: set[str] = set()
-    with suppress(NotFoundError):
-        for each in await items.history(name, group=group):
-            if each.deleted or each.audience or 0 < change.after.version <= each.version:
-                continue
-            if earlier := _document(await items.get(name, each.version, group=group)):
-                revived |= {gained[e].name for e in gained_keys([earlier], present) if e in gained}
-    names = ", ".join(sorted(revived))
-    return names and (
-        f"this makes revoked API keys of {names} valid again. If that is a mistake, remove them"
-        f" from {after.title} in your file, and apply it again"
-    )
+    after, earlier = _documents([change.after]), []
+    if not change.after or KEY_REVIVED in change.after.accepted:
+        return []
+    if harm.gained_keys(after, before):
+        with suppress(NotFoundError):
+            earlier = [
+                await items.get(name, kept.version, group=group)
+                for kept in await items.history(name, group=group)
+                if not (kept.deleted or kept.audience or 0 < change.after.version <= kept.version)
+            ]
+    return [*harm.revived_keys(after, before, _documents(earlier))]
 
 
 async def _lost_in_sentinel(context: ReviewContext, change: ItemChange) -> str:
@@ -152,10 +197,6 @@ class _Surroundings:
         service, now_s = document.service, self._context.now_s
         selects = warnings.selects_instances(document, now_s)
         entries = [each for each in document.rules if isinstance(each, EntryRule)]
-        # A reader who is kept from other teams' consumers must reckon with them.
-        if entries and not self._allows("config-read", DocumentName(service, "consumer").item):
-            for each in warnings.worded(hazards.of_shared_keys(entries)):
-                yield each
         for name in warnings.forwarded_to(document) if document.kind == "entry" else [service]:
             if name == EVERY_SERVICE or not self._allows("read", name):
                 continue

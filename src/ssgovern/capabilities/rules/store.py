@@ -26,6 +26,7 @@ from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.documents import audience_to_wire
+from ssgovern.sdk.configuration.hazards import codes_in
 from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.sdk.configuration.review import reviewed
 from ssgovern.sdk.configuration.values import (
@@ -128,9 +129,11 @@ class RuleStore:
         author: str = "",
         items: Configuration | None = None,
         worker_queue: WorkerQueue | None = None,
+        accept: Sequence[str] = (),
     ) -> None:
         """`items` replaces the registry's own, and `worker_queue` keeps long checks off a node's
-        event loop. `author` counts only if the registry has a node's rights.
+        event loop. `author` counts only if the registry has a node's rights. Every change accepts
+        the hazards in `accept`.
         """
         check_name("group", group)
         self._worker_queue = worker_queue
@@ -138,6 +141,7 @@ class RuleStore:
         self._items = items or registry.configuration
         self._group = group
         self._author = author
+        self._accept = codes_in(accept)
 
     @property
     def registry(self) -> Registry:
@@ -336,16 +340,18 @@ class RuleStore:
             has_sibling = sum(each.name[:2] == document[:2] for each in changes) > 1
             wanted[document.item] = ToRelease(version, if_version, force=has_sibling)
         [group] = groups
-        made = await self._items.release_versions(name, wanted, group=group, author=self._author)
+        made = await self._items.release_versions(
+            name, wanted, group=group, author=self._author, accept=self._accept
+        )
         numbers = {member.item: member.version for member in made.members}
         return {each.name: numbers[each.name.item] for each in changes}
 
     async def restore(
-        self, name: DocumentName, version: int, *, comment: str = "", revives_keys: bool = False
+        self, name: DocumentName, version: int, *, comment: str = ""
     ) -> ConfigVersion:
-        """Publish an earlier version again. By default, a node rejects one with revoked keys."""
+        """Publish an earlier version again."""
         wanted = pb.ConfigVersion(restores=version)
-        return await self._write(name, wanted, comment, None, force=revives_keys)
+        return await self._write(name, wanted, comment, None, force=False)
 
     async def _find_switch(self, service: str, switch: str) -> tuple[StoredDocument, Rule]:
         switches = [
@@ -414,6 +420,7 @@ class RuleStore:
         force: bool,
     ) -> ConfigVersion:
         version.comment, version.author = comment, self._author
+        version.accepted.extend(self._accept)
         return await self._items.publish_version(
             name.item, version, group=self.group_of(name), if_version=if_version, force=force
         )

@@ -29,6 +29,7 @@ from ssgovern.sdk.configuration.documents import (
 )
 from ssgovern.sdk.configuration.drafts import new_version
 from ssgovern.sdk.configuration.following import ItemSource
+from ssgovern.sdk.configuration.hazards import codes_in
 from ssgovern.sdk.configuration.layers import ConfigLayers, scoped_items
 from ssgovern.sdk.configuration.limits import CONFIG_REVIEW_MS, CONFIG_REVIEW_MS_MAX
 from ssgovern.sdk.configuration.prefix import ConfigPrefix
@@ -79,6 +80,7 @@ class Configuration(Approving, ReleaseCalls):
         audience: Audience | None = None,
         secret: bool | None = None,
         force: bool = False,
+        accept: Iterable[str] = (),
         timeout: float | None = None,
     ) -> ConfigVersion:
         """Publish a new version of an item and return it, without its content.
@@ -97,14 +99,16 @@ class Configuration(Approving, ReleaseCalls):
         `NAME.schema.json` is the JSON Schema of NAME. It is rejected if NAME's present version
         violates it, unless `force` is set.
 
-        If the item requires approval, the result has `proposal` set and `version` 0. The same
-        holds for every other call that changes an item.
+        A harmful change of traffic rules raises InvalidArgumentError, unless `accept` has the codes
+        in that error's field `hazards`. If the item requires approval, the result has `proposal`
+        set and `version` 0. Both hold for every other call that changes an item.
         """
         version = new_version(
             name, content, type_=type, description=description, labels=labels, comment=comment
         )
         if audience is not None:
             version.audience.CopyFrom(audience_to_wire(audience))
+        version.accepted.extend(codes_in(accept))
         return await self._publish(
             name, group, version, if_version, timeout, secret=secret, force=force
         )
@@ -137,10 +141,13 @@ class Configuration(Approving, ReleaseCalls):
         group: str = DEFAULT_GROUP,
         comment: str = "",
         if_version: int | None = None,
+        accept: Iterable[str] = (),
         timeout: float | None = None,
     ) -> ConfigVersion:
         """Delete an item. The deletion is a new version; `restore` brings an earlier one back."""
-        version = pb.ConfigVersion(deleted=True, comment=arguments.text("comment", comment))
+        version = pb.ConfigVersion(
+            deleted=True, comment=arguments.text("comment", comment), accepted=codes_in(accept)
+        )
         return await self._publish(name, group, version, if_version, timeout)
 
     async def restore(
@@ -152,6 +159,7 @@ class Configuration(Approving, ReleaseCalls):
         comment: str = "",
         if_version: int | None = None,
         audience: Audience | None = None,
+        accept: Iterable[str] = (),
         timeout: float | None = None,
     ) -> ConfigVersion:
         """Publish an earlier version again, as a new one."""
@@ -159,6 +167,7 @@ class Configuration(Approving, ReleaseCalls):
             restores=int(arguments.number("version", version)),
             comment=arguments.text("comment", comment),
             audience=None if audience is None else audience_to_wire(audience),
+            accepted=codes_in(accept),
         )
         return await self._publish(name, group, wanted, if_version, timeout)
 
@@ -447,7 +456,14 @@ class Configuration(Approving, ReleaseCalls):
         )
 
     async def publish_edit(
-        self, name: str, content: str | bytes, *, group: str, comment: str, if_version: int
+        self,
+        name: str,
+        content: str | bytes,
+        *,
+        group: str,
+        comment: str,
+        if_version: int,
+        accept: Iterable[str] = (),
     ) -> ConfigVersion:
         """Publish content that was made by editing the version `if_version`.
 
@@ -456,6 +472,7 @@ class Configuration(Approving, ReleaseCalls):
         """
         version = new_version(name, content, comment=comment)
         version.keep.proposal = True
+        version.accepted.extend(codes_in(accept))
         return await self._publish(name, group, version, if_version, None)
 
     async def _publish(

@@ -84,6 +84,7 @@ def version_from_wire(message: pb.ConfigVersion) -> ConfigVersion:
         id=message.id,
         compiled=message.compiled,
         service_revision=message.service_revision,
+        accepted=tuple(message.accepted),
     )
 
 
@@ -110,6 +111,7 @@ def proposal_from_wire(message: pb.ConfigProposal) -> ConfigProposal:
         cause,
         message.is_own,
         message.may_approve,
+        message.makes_public,
     )
 
 

@@ -11,8 +11,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping
-from typing import NamedTuple, TypeVar
+from collections.abc import Awaitable, Iterable, Mapping
+from typing import NamedTuple
 
 from google.protobuf.message import Message
 
@@ -23,18 +23,18 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ServiceKey
+from ssgovern.model.topics import home_of
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.configuration.documents import release_from_wire
 from ssgovern.sdk.configuration.drafts import about_item
+from ssgovern.sdk.configuration.hazards import in_safe_order
 from ssgovern.sdk.configuration.values import ConfigRelease
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
 
 _logger = logging.getLogger("ssgovern.config")
-
-T = TypeVar("T")
 
 
 class ToRelease(NamedTuple):
@@ -105,7 +105,9 @@ class ReleasePublisher:
         return key_to_wire(self._key)
 
     async def _prepare(self, attempt: pb.ConfigAttempt) -> list[pb.ConfigMember]:
-        async def prepare(key: ServiceKey) -> pb.ConfigMember:
+        members: dict[ServiceKey, pb.ConfigMember] = {}
+
+        async def prepare(key: ServiceKey) -> None:
             version, if_version, force, secret = self._items[key]
             version.author = self._author
             publish = pb.PublishConfigRequest(
@@ -117,22 +119,20 @@ class ReleasePublisher:
             )
             request = pb.PrepareConfigRequest(publish=publish, attempt=attempt)
             try:
-                return (await self._send("prepare_release", key, request)).member
+                members[key] = (await self._send("prepare_release", key, request)).member
             except InvalidArgumentError as error:
                 raise about_item(key.service, error) from None
 
-        members: list[pb.ConfigMember] = []
-        failed: list[SsGovernError] = []
-        for found in await self._for_each_item(prepare):
-            if isinstance(found, SsGovernError):
-                failed.append(found)
-            else:
-                members.append(found)
-        if failed:
+        # The items of one service take turns, so that the node judges their combined effect.
+        by_service: dict[ServiceKey, list[ServiceKey]] = {}
+        for key in self._items:
+            by_service.setdefault(ServiceKey(*home_of(*self._client.topic(key))), []).append(key)
+        errors = await _errors_of(in_safe_order(keys, prepare) for keys in by_service.values())
+        if failed := [*filter(None, errors)]:
             # Prefer any other error to a conflict with another release. Such a conflict makes
             # `publish` retry, which is pointless if another item has failed for good.
             raise min(failed, key=lambda error: "release" in error.fields)
-        return members
+        return [members[key] for key in self._items]
 
     async def _decide(self, attempt: pb.ConfigAttempt, members: list[pb.ConfigMember]) -> None:
         comment = next(iter(self._items.values())).version.comment
@@ -173,27 +173,8 @@ class ReleasePublisher:
             done = await self._send("settle_release", key, request)
             self._client.note_written(key, done.epoch, done.revision)
 
-        found = await self._for_each_item(settle)
-        return [
-            key.service
-            for key, each in zip(self._items, found, strict=True)
-            if isinstance(each, SsGovernError)
-        ]
-
-    async def _for_each_item(
-        self, call: Callable[[ServiceKey], Awaitable[T]]
-    ) -> list[T | SsGovernError]:
-        """Run `call` for all items concurrently; return results and errors in item order."""
-
-        async def call_one(key: ServiceKey) -> T | SsGovernError:
-            try:
-                return await call(key)
-            except SsGovernError as error:
-                return error
-
-        async with TaskGroup() as tasks:
-            calls = [tasks.create_task(call_one(key)) for key in self._items]
-        return [each.result() for each in calls]
+        errors = await _errors_of(map(settle, self._items))
+        return [key.service for key, error in zip(self._items, errors, strict=True) if error]
 
     async def _send(self, step: str, key: ServiceKey, request: Message) -> pb.ReleaseConfigResponse:
         return await self._client.ask(
@@ -206,3 +187,18 @@ class ReleasePublisher:
             repeatable=True,
             timeout=max(0.001, self._deadline - asyncio.get_running_loop().time()),
         )
+
+
+async def _errors_of(calls: Iterable[Awaitable[None]]) -> list[SsGovernError | None]:
+    """Run calls concurrently, and return the error of each, in their order."""
+
+    async def error_of(call: Awaitable[None]) -> SsGovernError | None:
+        try:
+            await call
+        except SsGovernError as error:
+            return error
+        return None
+
+    async with TaskGroup() as tasks:
+        running = [tasks.create_task(error_of(call)) for call in calls]
+    return [task.result() for task in running]

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import DEFAULT_GROUP
@@ -10,6 +10,7 @@ from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.configuration.documents import release_from_wire
 from ssgovern.sdk.configuration.drafts import new_version
+from ssgovern.sdk.configuration.hazards import codes_in
 from ssgovern.sdk.configuration.release_publisher import ReleasePublisher, ToRelease
 from ssgovern.sdk.configuration.values import ConfigRelease
 from ssgovern.wire.codec import key_to_wire
@@ -44,6 +45,7 @@ class ReleaseCalls:
         group: str = DEFAULT_GROUP,
         comment: str = "",
         if_versions: Mapping[str, int] | None = None,
+        accept: Iterable[str] = (),
         timeout: float | None = None,
     ) -> ConfigRelease:
         """Publish several items atomically: a program sees all of the changes or none.
@@ -67,7 +69,9 @@ class ReleaseCalls:
             )
             for item, content in contents.items()
         }
-        return await self.release_versions(name, wanted, group=group, timeout=timeout)
+        return await self.release_versions(
+            name, wanted, group=group, accept=accept, timeout=timeout
+        )
 
     async def roll_back(
         self,
@@ -76,6 +80,7 @@ class ReleaseCalls:
         *,
         group: str = DEFAULT_GROUP,
         comment: str = "",
+        accept: Iterable[str] = (),
         timeout: float | None = None,
     ) -> ConfigRelease:
         """Restore a release's items to their previous versions, as a new release.
@@ -86,7 +91,9 @@ class ReleaseCalls:
         before = await self.released(release, group=group, timeout=timeout)
         wanted = rolled_back(before, arguments.text("comment", comment))
         name = name or f"{release}-rolled-back"
-        return await self.release_versions(name, wanted, group=group, timeout=timeout)
+        return await self.release_versions(
+            name, wanted, group=group, accept=accept, timeout=timeout
+        )
 
     async def released(
         self, name: str, *, group: str = DEFAULT_GROUP, timeout: float | None = None
@@ -112,11 +119,14 @@ class ReleaseCalls:
         *,
         group: str = DEFAULT_GROUP,
         author: str = "",
+        accept: Iterable[str] = (),
         timeout: float | None = None,
     ) -> ConfigRelease:
         """Like `release`, but takes versions that are already built instead of their contents.
 
         `author` is honoured only if the client is a node, which publishes on behalf of a user.
         """
-        key = self._client.key(name, group)
+        key, codes = self._client.key(name, group), codes_in(accept)
+        for member in wanted.values():
+            member.version.accepted[:] = codes
         return await ReleasePublisher(self._client, key, wanted, author).publish(timeout)

@@ -54,7 +54,10 @@ async def ask_review(
             )
         except SsGovernError as error:
             return (*warnings, incomplete(error.message))
-        warnings += (ChangeWarning(e.code, e.message, e.item) for e in response.warnings)
+        warnings += (
+            ChangeWarning(warning.code, warning.message, warning.item, warning.needs_acceptance)
+            for warning in response.warnings
+        )
         if any(each.code == INCOMPLETE for each in response.warnings):
             patience_ms = min(patience_ms, limits.CONFIG_REVIEW_MS)
     return tuple(dict.fromkeys(warnings))

@@ -55,6 +55,8 @@ class ChangeWarning(NamedTuple):
     """A stable name for programs, such as `key-revived`."""
     message: str
     item: str = ""
+    needs_acceptance: bool = False
+    """Whether the change is refused unless `accept` has this code."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,6 +101,8 @@ class ConfigVersion:
     """
     warnings: tuple[ChangeWarning, ...] = field(default=(), repr=False, compare=False)
     """The likely mistakes in a change. Only the call that made the change returns them."""
+    accepted: tuple[str, ...] = ()
+    """The codes of the hazards that its publisher accepted."""
 
     @property
     def text(self) -> str:
@@ -147,6 +151,8 @@ class ConfigProposal:
     """In a listing, whether the caller made it."""
     may_approve: bool = False
     """In a listing, whether the caller has the right to approve changes of the item."""
+    makes_public: bool = False
+    """Whether its approval would end the secrecy of the item."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -10,7 +10,7 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class ConfigVersion(_message.Message):
-    __slots__ = ("id", "version", "type", "content", "size_bytes", "checksum", "content_elsewhere", "published_at_ms", "author", "comment", "description", "labels", "deleted", "restores", "revision", "audience", "secret", "key_id", "proposal", "approved_by", "release", "prepared_for", "compiled", "service_revision", "keep", "credential")
+    __slots__ = ("id", "version", "type", "content", "size_bytes", "checksum", "content_elsewhere", "published_at_ms", "author", "comment", "description", "labels", "deleted", "restores", "revision", "audience", "secret", "key_id", "proposal", "approved_by", "release", "prepared_for", "compiled", "service_revision", "keep", "credential", "accepted")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -44,6 +44,7 @@ class ConfigVersion(_message.Message):
     SERVICE_REVISION_FIELD_NUMBER: _ClassVar[int]
     KEEP_FIELD_NUMBER: _ClassVar[int]
     CREDENTIAL_FIELD_NUMBER: _ClassVar[int]
+    ACCEPTED_FIELD_NUMBER: _ClassVar[int]
     id: str
     version: int
     type: str
@@ -70,7 +71,8 @@ class ConfigVersion(_message.Message):
     service_revision: int
     keep: ConfigKeep
     credential: str
-    def __init__(self, id: _Optional[str] = ..., version: _Optional[int] = ..., type: _Optional[str] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., checksum: _Optional[bytes] = ..., content_elsewhere: _Optional[bool] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ..., description: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., deleted: _Optional[bool] = ..., restores: _Optional[int] = ..., revision: _Optional[int] = ..., audience: _Optional[_Union[ConfigAudience, _Mapping]] = ..., secret: _Optional[bool] = ..., key_id: _Optional[str] = ..., proposal: _Optional[int] = ..., approved_by: _Optional[str] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ..., prepared_for: _Optional[str] = ..., compiled: _Optional[bytes] = ..., service_revision: _Optional[int] = ..., keep: _Optional[_Union[ConfigKeep, _Mapping]] = ..., credential: _Optional[str] = ...) -> None: ...
+    accepted: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, id: _Optional[str] = ..., version: _Optional[int] = ..., type: _Optional[str] = ..., content: _Optional[bytes] = ..., size_bytes: _Optional[int] = ..., checksum: _Optional[bytes] = ..., content_elsewhere: _Optional[bool] = ..., published_at_ms: _Optional[int] = ..., author: _Optional[str] = ..., comment: _Optional[str] = ..., description: _Optional[str] = ..., labels: _Optional[_Mapping[str, str]] = ..., deleted: _Optional[bool] = ..., restores: _Optional[int] = ..., revision: _Optional[int] = ..., audience: _Optional[_Union[ConfigAudience, _Mapping]] = ..., secret: _Optional[bool] = ..., key_id: _Optional[str] = ..., proposal: _Optional[int] = ..., approved_by: _Optional[str] = ..., release: _Optional[_Union[ConfigRelease, _Mapping]] = ..., prepared_for: _Optional[str] = ..., compiled: _Optional[bytes] = ..., service_revision: _Optional[int] = ..., keep: _Optional[_Union[ConfigKeep, _Mapping]] = ..., credential: _Optional[str] = ..., accepted: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class ConfigKeep(_message.Message):
     __slots__ = ("type", "description", "labels", "as_text", "proposal")
@@ -426,14 +428,16 @@ class ReviewConfigResponse(_message.Message):
     def __init__(self, warnings: _Optional[_Iterable[_Union[ConfigWarning, _Mapping]]] = ...) -> None: ...
 
 class ConfigWarning(_message.Message):
-    __slots__ = ("code", "message", "item")
+    __slots__ = ("code", "message", "item", "needs_acceptance")
     CODE_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     ITEM_FIELD_NUMBER: _ClassVar[int]
+    NEEDS_ACCEPTANCE_FIELD_NUMBER: _ClassVar[int]
     code: str
     message: str
     item: str
-    def __init__(self, code: _Optional[str] = ..., message: _Optional[str] = ..., item: _Optional[str] = ...) -> None: ...
+    needs_acceptance: bool
+    def __init__(self, code: _Optional[str] = ..., message: _Optional[str] = ..., item: _Optional[str] = ..., needs_acceptance: _Optional[bool] = ...) -> None: ...
 
 class ReleaseConfigResponse(_message.Message):
     __slots__ = ("epoch", "revision", "member")
@@ -709,20 +713,22 @@ class ConfigProposalsRequest(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., group: _Optional[str] = ..., shards: _Optional[bytes] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., page_token: _Optional[str] = ..., name: _Optional[str] = ..., closed: _Optional[_Union[ConfigProposalsRequest.Closed, str]] = ..., author: _Optional[str] = ...) -> None: ...
 
 class ConfigProposal(_message.Message):
-    __slots__ = ("item", "version", "base", "status", "is_own", "may_approve")
+    __slots__ = ("item", "version", "base", "status", "is_own", "may_approve", "makes_public")
     ITEM_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     BASE_FIELD_NUMBER: _ClassVar[int]
     STATUS_FIELD_NUMBER: _ClassVar[int]
     IS_OWN_FIELD_NUMBER: _ClassVar[int]
     MAY_APPROVE_FIELD_NUMBER: _ClassVar[int]
+    MAKES_PUBLIC_FIELD_NUMBER: _ClassVar[int]
     item: _model_pb2.ServiceKey
     version: ConfigVersion
     base: int
     status: ConfigProposalStatus
     is_own: bool
     may_approve: bool
-    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., base: _Optional[int] = ..., status: _Optional[_Union[ConfigProposalStatus, _Mapping]] = ..., is_own: _Optional[bool] = ..., may_approve: _Optional[bool] = ...) -> None: ...
+    makes_public: bool
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[_Union[ConfigVersion, _Mapping]] = ..., base: _Optional[int] = ..., status: _Optional[_Union[ConfigProposalStatus, _Mapping]] = ..., is_own: _Optional[bool] = ..., may_approve: _Optional[bool] = ..., makes_public: _Optional[bool] = ...) -> None: ...
 
 class ConfigProposalsResponse(_message.Message):
     __slots__ = ("proposals", "next_page_token")

@@ -71,20 +71,21 @@ def test_versions_in_use_are_kept(capsys: pytest.CaptureFixture[str]) -> None:
             await run("purge", "db")
         await store.publish("db", "1")
         await store.publish("db", "2")
-        await store.publish("db", "3", secret=True, audience=ssgovern.Audience(percent=1))
+        await store.publish("db", "3", audience=ssgovern.Audience(percent=1))
         with pytest.raises(InvalidArgumentError, match="version 2 of db is current"):
             await run("purge", "db", "--before", "3")
         await run("purge", "db")
         printed = capsys.readouterr()
         assert printed.out == "purged 1 version of db; the oldest is now 2\n"
-        assert printed.err == "Versions still in clear: 2.\n"
+        assert printed.err == "Versions still in clear: 2, 3.\n"
+        await store.publish("db", "4", secret=True)
         await store.delete("db")
         await run("purge", "db", "--json")
         report = json.loads(capsys.readouterr().out)
-        assert report == {"name": "db", "purged": 2, "oldest": 4, "in_clear": []}
+        assert report == {"name": "db", "purged": 3, "oldest": 5, "in_clear": []}
         assert await store.rotate_key() == 0
-        again = await store.publish("db", "5")
-        assert (again.version, again.secret) == (5, True)
+        again = await store.publish("db", "6")
+        assert (again.version, again.secret) == (6, True)
 
     with_commands(body)
 

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from ssgovern.capabilities.rules.checking.documents import check_beside, check_text
-from ssgovern.capabilities.rules.checking.exposure import exposures
+from ssgovern.capabilities.rules.checking.exposure import open_entries
 from ssgovern.capabilities.rules.checking.warnings import of_document
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.rules.enforcers.sdk import features_of
@@ -125,7 +125,7 @@ def test_an_entry_of_a_newer_release_is_closed_rather_than_skipped() -> None:
         ("{forward: [{to: web, weight: 9}, {to: shop, weight: 1}]}", "passes /admin/x to shop"),
         ("{forward: shop}", "passes /admin/x to shop"),
         ("{match: {path: /open/*}, forward: shop}", ""),
-        ("{match: {path: /api/*}, forward: shop, strip: /api}", "not /api/admin itself"),
+        ("{match: {path: /api/*}, forward: shop, strip: /api}", "guards only /api/admin/*"),
         ("{match: {path: [/open/*, '!/open/admin/*']}, forward: shop, strip: /open}", ""),
         ("{match: {path: /open/*}, forward: web, strip: /open}", ""),
     ],
@@ -134,7 +134,7 @@ def test_an_open_entry_that_reaches_a_guarded_path_is_named(opened: str, way: st
     """The warning gives a request that gets around the guard."""
     guarded = "{match: {path: /api/admin/*}, forward: shop, strip: /api, auth: keys}"
     document = check_text(f"{HEAD}rules: [{guarded}, {opened}]").document
-    found = [warning for _, warning in exposures(RuleSet.of([document], 0).entries)]
+    found = [hazard.message for hazard in open_entries(RuleSet.of([document], 0).entries)]
     assert [way in each for each in found] == [True] * bool(way)
 
 
@@ -142,7 +142,7 @@ def test_an_open_entry_that_reaches_a_guarded_path_is_named(opened: str, way: st
 def test_a_guard_that_a_client_can_avoid_is_named(narrowing: str) -> None:
     """The open entry after it then receives the request."""
     text = f"{HEAD}rules: [{{forward: s, auth: keys, {narrowing}}}, {{forward: s}}]"
-    assert len(list(exposures(RuleSet.of([check_text(text).document], 0).entries))) == 1
+    assert len(list(open_entries(RuleSet.of([check_text(text).document], 0).entries))) == 1
 
 
 def test_a_guard_for_one_host_does_not_cover_another() -> None:
@@ -152,7 +152,7 @@ def test_a_guard_for_one_host_does_not_cover_another() -> None:
         "part: rest\nrules: [{forward: s}]",
     ]
     entries = RuleSet.of((check_text(HEAD + each).document for each in parts), 0).entries
-    assert [entry.id for entry, _ in exposures(entries)] == ["gateway.entry.rest#1"]
+    assert [hazard.rule.id for hazard in open_entries(entries)] == ["gateway.entry.rest#1"]
 
 
 @pytest.mark.parametrize(("caller", "warnings"), [("gateway", 0), ("web", 1)])
@@ -179,5 +179,5 @@ def test_the_gateway_may_balance_by_the_client_s_address(caller: str, warnings: 
 def test_a_guarded_prefix_whose_root_stays_open_is_named(entries: str, is_open: bool) -> None:
     """Regression: `/admin/*` left `/admin` to a later catch-all entry without a warning."""
     document = check_text(f"{HEAD}rules: [{entries}, {{forward: s}}]").document
-    found = [warning for _, warning in exposures(RuleSet.of([document], 0).entries)]
-    assert ["but not /admin itself" in each for each in found] == [True] * is_open
+    found = [hazard.message for hazard in open_entries(RuleSet.of([document], 0).entries)]
+    assert ["guards only /admin/*" in each for each in found] == [True] * is_open

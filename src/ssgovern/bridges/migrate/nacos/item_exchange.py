@@ -216,10 +216,6 @@ class ItemExchange:
                 theirs, 0 if made.deleted else made.version, lacks_service=False
             )
             detail += f", version {made.version}"
-            if made.secret and not all(each.secret or each.deleted for each in ours.history):
-                detail += (
-                    "; `ss-govern config purge` drops its earlier versions, which are in clear"
-                )
         self._print(key, "ss-govern", ours.state, theirs, detail)
 
     async def _copy_out(self, key: ServiceKey, theirs: ItemState | None, ours: OurItem) -> None:

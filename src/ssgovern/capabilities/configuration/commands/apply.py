@@ -172,13 +172,11 @@ async def apply(
                     validate(validation)
                 except InvalidArgumentError as error:
                     raise about_item(name, error) from None
-        sync = ItemSync(target, configuration, "file", dry_run=dry_run, comment=comment)
+        sync = ItemSync(
+            target, configuration, "file", dry_run=dry_run, comment=comment, accept=accept
+        )
         await sync.make(
-            group,
-            wanted_of(files, secrets),
-            prune=prune,
-            release=release,
-            accepted=accept if strict else None,
+            group, wanted_of(files, secrets), prune=prune, release=release, strict=strict
         )
         code = sync.report()
         if dry_run or wait_s is None:

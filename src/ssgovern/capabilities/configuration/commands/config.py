@@ -41,7 +41,8 @@ from ssgovern.capabilities.configuration.commands.text import (
 from ssgovern.capabilities.configuration.commands.transfer import copy, export_items, import_items
 from ssgovern.capabilities.configuration.commands.waiting import finish_wait, wait_option
 from ssgovern.capabilities.configuration.commands.warnings import (
-    check_strictly,
+    accept_option,
+    check_review,
     print_review,
     strict_options,
 )
@@ -265,7 +266,7 @@ async def publish(
                 if audience is not None:
                     asked.version.audience.CopyFrom(audience_to_wire(audience))
                 warnings = await items.review_versions([asked])
-                check_strictly(warnings if strict else (), accept)
+                check_review(warnings, accept, strict=strict)
                 if dry_run:
                     print_dry_run(target, name, warnings)
                     return EXIT_OK
@@ -281,6 +282,7 @@ async def publish(
                 audience=audience,
                 force=force,
                 secret=secret,
+                accept=accept,
             )
         except InvalidArgumentError as error:
             raise about_item(name, error) from None
@@ -293,7 +295,9 @@ async def publish(
                 f"warning: {name} is new in the namespace default, but exists in another one.",
             )
         if version.secret and version.version and before is not None and not before.secret:
-            click.echo("Earlier versions are in clear: see `ss-govern config purge`.", err=True)
+            click.echo(
+                "Earlier versions are secret too, but their readers may have copies.", err=True
+            )
             click.echo(
                 "Programs now need the right config-read-secret for this item. Without it, they get"
                 " no further version, and cannot read the item when they restart.",
@@ -376,8 +380,9 @@ async def abandon(target: Target, name: str, comment: str) -> int:
 @config.command()
 @click.argument("name")
 @click.option("-c", "--comment", default="", help="Comment for the history.")
+@accept_option
 @client_command
-async def edit(target: Target, name: str, comment: str) -> int:
+async def edit(target: Target, name: str, comment: str, accept: tuple[str, ...]) -> int:
     """Open an item in your editor, show the difference, and publish it."""
     editor = os.environ.get("VISUAL") or os.environ.get("EDITOR") or "vi"
     async with connected(target) as registry:
@@ -424,6 +429,7 @@ async def edit(target: Target, name: str, comment: str) -> int:
                 group=target.group_name,
                 comment=comment,
                 if_version=0 if before is None else before.version,
+                accept=accept,
             )
         except SsGovernError:
             handle, kept = tempfile.mkstemp(suffix=f"-{path.name}")
@@ -484,7 +490,9 @@ async def diff(target: Target, name: str, older: int, newer: int | None, side_by
     if side_by_side:
         show_side_by_side(before.text, after.text, f"{name} {older}", f"{name} {after.version}")
     else:
-        show_difference(before.text, after.text, name, str(older), str(after.version))
+        show_difference(
+            before.text, after.text, name, str(older), str(after.version), with_passwords=True
+        )
     return EXIT_OK
 
 
@@ -492,16 +500,22 @@ async def diff(target: Target, name: str, older: int, newer: int | None, side_by
 @click.argument("name")
 @click.argument("version", type=click.IntRange(min=1))
 @click.option("-c", "--comment", default="", help="Comment for the history.")
+@accept_option
 @wait_option
 @client_command
 async def restore(
-    target: Target, name: str, version: int, comment: str, wait_s: float | None
+    target: Target,
+    name: str,
+    version: int,
+    comment: str,
+    accept: tuple[str, ...],
+    wait_s: float | None,
 ) -> int:
     """Publish an earlier VERSION again, even of a deleted item."""
     async with connected(target) as registry:
         before = await _present(registry, target, name)
         restored = await registry.configuration.restore(
-            name, version, group=target.group_name, comment=comment
+            name, version, group=target.group_name, comment=comment, accept=accept
         )
         print_published(target, name, restored, before)
         return await finish_wait(target, registry, name, restored, wait_s)
@@ -510,12 +524,13 @@ async def restore(
 @config.command()
 @click.argument("name")
 @click.option("-c", "--comment", default="", help="Comment for the history.")
+@accept_option
 @client_command
-async def delete(target: Target, name: str, comment: str) -> int:
+async def delete(target: Target, name: str, comment: str, accept: tuple[str, ...]) -> int:
     """Delete an item. Its versions stay, and `restore` brings one back."""
     async with connected(target) as registry:
         version = await registry.configuration.delete(
-            name, group=target.group_name, comment=comment
+            name, group=target.group_name, comment=comment, accept=accept
         )
     if target.json or not version.version:
         print_published(target, name, version, None)

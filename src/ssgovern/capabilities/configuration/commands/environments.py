@@ -14,7 +14,7 @@ from ssgovern.capabilities.configuration.commands.transfer import (
     destination_options,
     dry_run_option,
 )
-from ssgovern.capabilities.configuration.commands.warnings import check_strictly, strict_options
+from ssgovern.capabilities.configuration.commands.warnings import check_review, strict_options
 from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.content.difference import DiffLine
 from ssgovern.capabilities.configuration.content.marking import Marked
@@ -36,7 +36,6 @@ from ssgovern.errors import (
     RevisionConflictError,
     UnsupportedTypeError,
 )
-from ssgovern.model.passwords import without_passwords
 from ssgovern.sdk.client.capability import in_namespace
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.namespaces import namespace_names
@@ -156,7 +155,10 @@ def _lines(item: ItemDifference, source: str, target: str) -> Iterator[str]:
     for (key, own, other), marks in zip(item.changed, item.marks, strict=True):
         if own == other:
             yield f"  differs: {key}, in a hidden part of {_short(own)}"
-        elif max(len(own or ""), len(other or "")) <= _PLAIN_CHARS_MAX:
+            continue
+        if key in item.hidden_changed:
+            yield f"  differs: {key}, also in a hidden part"
+        if max(len(own or ""), len(other or "")) <= _PLAIN_CHARS_MAX:
             yield f"  differs: {key} = {_short(own)} in {source}, {_short(other)} in {target}"
         else:
             yield f"  differs: {key}"
@@ -262,11 +264,11 @@ async def promote_keys(
         if not target.json and present.secret:
             click.echo(visible(f"{to_item} is secret. These keys change: {', '.join(changed)}"))
         elif not target.json:
-            show_difference(present.text, content.decode(), to_item, shown=without_passwords)
+            show_difference(present.text, content.decode(), to_item)
         if strict or dry_run:
             await items.check(to_item, content, group=group)
             warnings = await items.review(to_item, content, group=group)
-            check_strictly(warnings if strict else (), accept)
+            check_review(warnings, accept, strict=strict)
             if dry_run:
                 print_dry_run(other, to_item, warnings)
                 return EXIT_OK
@@ -276,7 +278,12 @@ async def promote_keys(
             GeneratedComment.PROMOTED_KEYS(place), changed, is_secret=present.secret
         )
         made = await items.publish_edit(
-            to_item, content, group=group, comment=comment, if_version=present.version
+            to_item,
+            content,
+            group=group,
+            comment=comment,
+            if_version=present.version,
+            accept=accept,
         )
     print_published(other, to_item, made, present)
     return EXIT_OK

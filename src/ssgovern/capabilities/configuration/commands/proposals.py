@@ -171,6 +171,8 @@ async def _show(
         click.echo(visible(f"  {_state(proposal, authors)}"))
     if proposal.state not in _PENDING:
         return
+    if proposal.makes_public:
+        click.echo("  ends the item's secrecy: every reader will see its content")
     if version.secret:
         click.echo("The content is secret: no difference is shown.", err=True)
         return

@@ -8,6 +8,7 @@ import click
 
 from ssgovern.capabilities.configuration.commands.text import encoding_option, read_text
 from ssgovern.capabilities.configuration.commands.warnings import (
+    accept_option,
     print_review,
 )
 from ssgovern.cli.connection import connected
@@ -35,6 +36,7 @@ Programs that use several of the items see all of a release or none.
     help="Instead of FILES, restore the items of RELEASE to their state before it.",
 )
 @click.option("-c", "--comment", default="", help="Comment for the history.")
+@accept_option
 @encoding_option
 @client_command
 async def release(
@@ -43,6 +45,7 @@ async def release(
     files: tuple[str, ...],
     roll_back: str | None,
     comment: str,
+    accept: tuple[str, ...],
     encoding: str,
 ) -> int:
     """Publish FILES atomically as release NAME; without FILES, show that release."""
@@ -57,9 +60,13 @@ async def release(
     async with connected(target) as registry:
         configuration, group = registry.configuration, target.group_name
         if roll_back:
-            found = await configuration.roll_back(roll_back, name, group=group, comment=comment)
+            found = await configuration.roll_back(
+                roll_back, name, group=group, comment=comment, accept=accept
+            )
         elif contents:
-            found = await configuration.release(name, contents, group=group, comment=comment)
+            found = await configuration.release(
+                name, contents, group=group, comment=comment, accept=accept
+            )
         else:
             found = await configuration.released(name, group=group)
         if roll_back or contents:

@@ -17,7 +17,7 @@ import click
 from ssgovern.capabilities.configuration.commands.output import print_published
 from ssgovern.capabilities.configuration.commands.text import note_if_binary, show_difference
 from ssgovern.capabilities.configuration.commands.warnings import (
-    check_strictly,
+    check_review,
     print_review,
 )
 from ssgovern.capabilities.configuration.validating.formats import claim_on
@@ -28,6 +28,7 @@ from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
 from ssgovern.model.topics import SCHEMA
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.drafts import new_version
+from ssgovern.sdk.configuration.hazards import in_safe_order
 from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.sdk.configuration.review import reviewed
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
@@ -150,6 +151,7 @@ class ItemSync:
         *,
         dry_run: bool,
         comment: str = "",
+        accept: Sequence[str] = (),
     ) -> None:
         """`source` names where the desired items come from. Diffs show it as their new side."""
         self._target = target
@@ -157,6 +159,7 @@ class ItemSync:
         self._source = source
         self._dry_run = dry_run
         self._comment = comment
+        self._accept = accept
         self._looked_at = 0
         self._outcomes: Counter[str] = Counter()
         """The number of items that were added, changed, deleted or proposed."""
@@ -174,11 +177,11 @@ class ItemSync:
         *,
         prune: bool = False,
         release: str | None = None,
-        accepted: Sequence[str] | None = None,
+        strict: bool = False,
     ) -> None:
         """Bring a group's items to the desired state, one by one or as one release.
 
-        If `accepted` is given, a warning with any other code ends the command beforehand.
+        A hazard that is not accepted ends the command beforehand. With `strict`, any warning does.
         """
         released: dict[str, ToRelease] = {}
         items = await self._configuration.items(group=group)
@@ -186,12 +189,13 @@ class ItemSync:
         found = list(changes(wanted, present, prune=prune))
         self._looked_at += len(wanted) + sum(each.wanted is None for each in found)
         names = {each.name for each in found}
-        if self._dry_run or accepted is not None:
-            asked = [await _to_review(group, each) for each in found if not each.is_secret]
-            warnings = await self._configuration.review_versions(asked)
-            check_strictly(() if accepted is None else warnings, accepted or ())
-            self._warnings += warnings if self._dry_run else ()
-        for change in found:
+        risky = (it for it in found if self._dry_run or strict or claim_on(it.name))
+        asked = [await _to_review(group, change) for change in risky if not change.is_secret]
+        warnings = await self._configuration.review_versions(asked)
+        check_review(warnings, self._accept, strict=strict)
+        self._warnings += warnings if self._dry_run else ()
+
+        async def make(change: PlannedChange) -> None:
             content = None if change.wanted is None else await change.wanted.read()
             if not self._target.json:
                 await self._show(group, change, content)
@@ -208,8 +212,12 @@ class ItemSync:
             elif content is not None and not names & {change.name + SCHEMA, SCHEMA}:
                 await self._check(group, change, content)
             self.done.append((group, change))
+
+        await in_safe_order(found, make)
         if release and released:
-            published = await self._configuration.release_versions(release, released, group=group)
+            published = await self._configuration.release_versions(
+                release, released, group=group, accept=self._accept
+            )
             versions = {each.item: each.version for each in published.members}
             self._warnings += await self._configuration.review_release(published, group=group)
             for change in found:
@@ -298,7 +306,7 @@ class ItemSync:
         number = 0 if present is None else present.version
         if wanted is None or content is None:
             return await self._configuration.delete(
-                name, group=group, comment=self._comment, if_version=number
+                name, group=group, comment=self._comment, if_version=number, accept=self._accept
             )
         wanted = _completed(wanted, present)
         return await self._configuration.publish(
@@ -312,6 +320,7 @@ class ItemSync:
             if_version=number,
             secret=wanted.secret,
             force=change.force,
+            accept=self._accept,
         )
 
     def _to_release(self, change: PlannedChange, content: bytes | None) -> ToRelease:

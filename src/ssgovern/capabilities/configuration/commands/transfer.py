@@ -22,6 +22,7 @@ from ssgovern.capabilities.configuration.commands.sync import (
     secret_option,
 )
 from ssgovern.capabilities.configuration.commands.text import check_file, encoding_option, show_form
+from ssgovern.capabilities.configuration.commands.warnings import accept_option
 from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.content.dumps import Dump, is_dump
 from ssgovern.capabilities.configuration.content.layouts import (
@@ -168,6 +169,7 @@ Examples:
 )
 @dry_run_option
 @comment_option
+@accept_option
 @client_command
 async def copy(
     target: Target,
@@ -178,6 +180,7 @@ async def copy(
     to_group: str | None,
     dry_run: bool,
     comment: str,
+    accept: tuple[str, ...] = (),
     from_backup: Path | None = None,
     keys_file: str = "",
     to_namespace_name: str | None = None,
@@ -197,7 +200,12 @@ async def copy(
         async with connected(destination) as other:
             comment = comment or GeneratedComment.COPIED(from_backup.name)
             sync = ItemSync(
-                destination, other.configuration, "of the backup", dry_run=dry_run, comment=comment
+                destination,
+                other.configuration,
+                "of the backup",
+                dry_run=dry_run,
+                comment=comment,
+                accept=accept,
             )
             return await _make(sync, saved, [])
     if (destination.namespace, destination.group) == (target.namespace, target.group_name):
@@ -233,6 +241,7 @@ async def copy(
             f"of {target.namespace}",
             dry_run=dry_run,
             comment=comment or GeneratedComment.COPIED(place),
+            accept=accept,
         )
         return await _make(sync, wanted, left_out)
 
@@ -402,6 +411,7 @@ description and labels that the archive does not state. Skipped files are named.
 @encoding_option
 @dry_run_option
 @comment_option
+@accept_option
 @client_command
 async def import_items(
     target: Target,
@@ -417,6 +427,7 @@ async def import_items(
     encoding: str,
     dry_run: bool,
     comment: str,
+    accept: tuple[str, ...] = (),
 ) -> int:
     """Import the items in FILE, showing each diff first. Other items stay.
 
@@ -471,7 +482,9 @@ async def import_items(
             if NACOS_GROUP in plan.wanted:
                 click.echo(_NACOS_GROUP_HINT, err=True)
             comment = comment or f"imported from {file.absolute().name}"
-            sync = ItemSync(target, configuration, "file", dry_run=dry_run, comment=comment)
+            sync = ItemSync(
+                target, configuration, "file", dry_run=dry_run, comment=comment, accept=accept
+            )
             return await _make(sync, plan.wanted, list(listing.left_out))
 
 

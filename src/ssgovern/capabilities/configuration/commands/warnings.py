@@ -1,4 +1,4 @@
-"""How commands show the warnings of a review, and `--strict`."""
+"""How commands show the warnings of a review, `--strict` and `--accept`."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import ParamSpec, TypeVar
 import click
 
 from ssgovern.cli.output import counted, visible
+from ssgovern.sdk.configuration.hazards import check_accepted, codes_in
 from ssgovern.sdk.configuration.values import ChangeWarning
 
 P = ParamSpec("P")
@@ -16,12 +17,21 @@ T = TypeVar("T")
 _LISTED_MAX = 20
 
 
+def accept_option(function: Callable[P, T]) -> Callable[P, T]:
+    """Add --accept to a command."""
+    return click.option(
+        "--accept",
+        multiple=True,
+        metavar="CODE",
+        callback=lambda _context, _option, codes: tuple(codes_in(codes)),
+        help="Go on despite the hazard or warning with this code, such as switch-off. Repeatable.",
+    )(function)
+
+
 def strict_options(function: Callable[P, T]) -> Callable[P, T]:
     """Add --strict and --accept to a command."""
-    text = "With --strict, a warning with this code does not fail the command. Can be repeated."
-    function = click.option("--accept", multiple=True, metavar="CODE", help=text)(function)
-    text = "If there is a warning, publish nothing and exit with 1."
-    return click.option("--strict", is_flag=True, help=text)(function)
+    text = "Fail on every warning, and not only on hazards; publish nothing then."
+    return click.option("--strict", is_flag=True, help=text)(accept_option(function))
 
 
 def print_review(warnings: Sequence[ChangeWarning]) -> None:
@@ -33,9 +43,12 @@ def print_review(warnings: Sequence[ChangeWarning]) -> None:
         click.echo(f"and {counted(more, 'more warning')}: --json lists them all", err=True)
 
 
-def check_strictly(warnings: Sequence[ChangeWarning], accepted: Collection[str]) -> None:
-    """End the command if a warning is not accepted."""
-    if refused := [each for each in warnings if each.code not in accepted]:
+def check_review(
+    warnings: Sequence[ChangeWarning], accepted: Collection[str], *, strict: bool
+) -> None:
+    """End the command if a hazard is not accepted or, with `strict`, any other warning."""
+    check_accepted(warnings, accepted)
+    if refused := [warning for warning in warnings if strict and warning.code not in accepted]:
         print_review(refused)
         raise click.ClickException(
             f"--strict found {counted(len(refused), 'warning')}, and nothing was published."

@@ -17,18 +17,21 @@ from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.console.proposals import replacement_warnings
 from ssgovern.capabilities.configuration.console.queries import forget_item
 from ssgovern.capabilities.configuration.console.searches import forget_survey, notices_on
-from ssgovern.capabilities.configuration.content.difference import Diff, shown_difference
+from ssgovern.capabilities.configuration.content.difference import Diff, previewed_difference
 from ssgovern.capabilities.configuration.content.layouts import with_app
 from ssgovern.capabilities.configuration.content.left_out import TransferNote
 from ssgovern.capabilities.configuration.content.zips import Unpacked
 from ssgovern.capabilities.configuration.http.bodies import ConfigItem
 from ssgovern.capabilities.configuration.http.items import page_of_items
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
+from ssgovern.capabilities.configuration.validating.formats import claim_on
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import SCHEMA
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.configuration.drafts import new_version
+from ssgovern.sdk.configuration.hazards import check_accepted
+from ssgovern.sdk.configuration.review import reviewed
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.server.api.http.console.site import Site, action_response, html
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -62,6 +65,19 @@ class PreviewedChange(NamedTuple):
     compared: Diff | None = None
     fault: str = ""
     is_secret: bool = False
+
+
+async def _check_hazards(
+    stored: ItemsFor, changes: Sequence[PreviewedChange], *, deletes: bool
+) -> None:
+    """Raise before the first change if a node would refuse a later one."""
+    asked: dict[str, list[pb.ReviewedItem]] = {}
+    for key, content in ((it.key, it.item.content) for it in changes if claim_on(it.key.service)):
+        item = reviewed(key.group, key.service, None if deletes else content)
+        asked.setdefault(key.namespace, []).append(item)
+    for namespace, items in asked.items():
+        configuration = await stored.configuration(namespace)
+        check_accepted(await configuration.review_versions(items), stored.accepted)
 
 
 class Batches:
@@ -116,6 +132,7 @@ class Batches:
             raise InvalidArgumentError(call.renderer.say("batch_changed"), field="file")
         schemas = {_schema_of(each.key) for each in changes}
         stored = ItemsFor.request(self._site, call.scope)
+        await _check_hazards(stored, changes, deletes=batch.deletes)
         proposed = 0
         for done, each in enumerate(changes):
             version = pb.ConfigVersion(deleted=True)
@@ -173,7 +190,7 @@ class Batches:
     async def _compare(self, stored: ItemsFor, change_: PreviewedChange) -> Diff:
         present = await stored.version(change_.key, change_.present)
         old, new = present.content, change_.item.content
-        return await self._site.worker_queue.do(_ASKER, shown_difference, old, new)
+        return await self._site.worker_queue.do(_ASKER, previewed_difference, old, new)
 
 
 async def readable_items(stored: ItemsFor, namespace: str, group: str) -> dict[str, ConfigItem]:

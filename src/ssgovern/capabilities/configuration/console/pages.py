@@ -214,7 +214,9 @@ class ConfigPages:
         self, call: ConsoleCall, queries: ItemQueries, found: History, old: int, new: int
     ) -> tuple[Diff | None, str]:
         """Return `(diff, "")` for two versions, or `(None, reason)` if no diff can be shown."""
-        if any(each.secret for each in found.versions if each.version in (old, new)):
+        # The newest version stands for those beyond this page, whose diff may be in the cache.
+        compared_numbers = old, new, found.versions[0].version
+        if any(each.secret for each in found.versions if each.version in compared_numbers):
             return None, call.renderer.say("secret_compared")
         if old < found.oldest:
             # The cache may still hold a diff with a version that was purged since.
@@ -298,6 +300,7 @@ class ConfigPages:
         if present.version not in (0, began) and not present.secret:
             overtaken = await self._merged(call, key, began, present, wanted)
         is_same = present.version > 0 and _fingerprint(present) == _fingerprint(wanted)
+        is_same = is_same and _secret_of(form) in (None, present.secret)
         seen, back = _fingerprint(wanted), _back(call)
         owner = re.split("[./]", key.service.removeprefix("@"))[0]
         continued = _number(_field(form, "continued"))

@@ -95,7 +95,7 @@ class ItemQueries:
     ) -> T | SsGovernError:
         """Fetch a version, format it with `shown`, and cache the result.
 
-        Versions are immutable, so the cached result never goes stale.
+        A content never changes. Ask `versions` first whether it has become secret or was purged.
         """
 
         async def ask() -> T:
@@ -121,6 +121,9 @@ class ItemQueries:
     ) -> T | SsGovernError | None:
         """Like `difference`, for a proposal's base and itself; None if either is secret."""
         number = proposal.version.proposal
+        if proposal.version.secret:
+            # The cache may hold a difference from before the item became secret.
+            return None
 
         async def ask() -> T | None:
             wanted = (await self._shared.proposal(self.key, number, closed=True)).version

@@ -460,6 +460,10 @@ TEXTS = {
     "secret_compared": Text(
         "The content is secret: no difference is shown.", "内容是密文：不显示差异。"
     ),
+    "secret_ends": Text(
+        "This ends the item's secrecy: every reader will see its content.",
+        "此变更申请将取消配置项的密文状态：所有读者都能看到其内容。",
+    ),
     "secret_edit": Text(
         "The content is secret and not shown here: enter the complete new content.",
         "内容是密文，此处不显示：请重新填写全部内容。",

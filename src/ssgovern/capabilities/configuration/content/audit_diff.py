@@ -29,6 +29,7 @@ def changes_between(before: pb.ConfigVersion | None, after: pb.ConfigVersion) ->
     """Return the differences between two versions. `before` is None for a new item."""
     old = pb.ConfigVersion() if before is None else before
     found = [("version", str(old.version or ""), str(after.version))]
+    found += acceptance_changes(after.accepted)
     if before is not None and not after.deleted and old.secret != after.secret:
         found.append(("secret", _yes_or_no(old), _yes_or_no(after)))
     if old.secret or after.secret:
@@ -45,6 +46,11 @@ def changes_between(before: pb.ConfigVersion | None, after: pb.ConfigVersion) ->
         if len(lines) > _LINES_MAX:
             found.append(("more lines", "…", "…"))
     return found
+
+
+def acceptance_changes(codes: Sequence[str]) -> list[Changed]:
+    """Return the line that records the hazards which a publisher accepted, if there are any."""
+    return [("accepted", "", ", ".join(codes))] if codes else []
 
 
 def purge_changes(purged: pb.PurgeConfigResponse) -> list[Changed]:

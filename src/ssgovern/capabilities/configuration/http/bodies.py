@@ -185,6 +185,7 @@ class ReviewWarning(Body):
     code: str = Field(description="a stable name, such as key-revived")
     message: str
     item: str
+    needs_acceptance: bool = Field(description="the change is refused unless `accept` has the code")
 
 
 class ConfigPublished(Body):

@@ -71,7 +71,17 @@ Comment = Annotated[
 ]
 
 
-class ConfigDeletionQuery(Query):
+class AcceptQuery(Query):
+    """Lets a harmful change of traffic rules through."""
+
+    accept: str = Field(
+        default="",
+        max_length=limits.NAME_CHARS_MAX,
+        description="the codes of the hazards to accept, joined by commas, such as switch-off",
+    )
+
+
+class ConfigDeletionQuery(AcceptQuery):
     """Parameters of a deletion."""
 
     comment: Comment = ""

@@ -20,6 +20,8 @@ class ItemChange(NamedTuple):
     """Its number is 0 if it has not been published."""
     trial: ConfigVersion | None = None
     """The version that was on trial before."""
+    is_published: bool = False
+    """Whether the change has been made."""
 
 
 class ReviewContext(NamedTuple):

@@ -9,9 +9,12 @@ from ssgovern.capabilities.configuration.guards import APPROVE
 from ssgovern.capabilities.configuration.review.warnings import may_warn
 from ssgovern.cli.doctor.visit import DoctorVisit, namespaces_of
 from ssgovern.model import ServiceKey
+from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.namespaces import may_be_mistaken
+from ssgovern.sdk.client.capability import in_namespace
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.configuration.hazards import Severity, severity_of
 from ssgovern.sdk.configuration.namespaces import (
     holds_anything,
     namespace_names,
@@ -22,18 +25,27 @@ from ssgovern.server.health.findings import Finding
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
-    """Give each warning about an item's newest version as advice, under its code."""
-    for registry in visit.namespaces:
-        items, namespace = registry.configuration, registry.namespace
+    """Give each warning about an item's newest version under its code. A hazard is a fault."""
+    # A namespace can have rules, such as a gateway's, without having a service.
+    for namespace in sorted(
+        {*await namespaces_with_items(visit.namespaces[0])} - {SYSTEM_NAMESPACE}
+    ):
+        items = in_namespace(visit.namespaces[0], namespace).configuration
         for group in await items.groups():
             asked = [
                 reviewed(group, each.name, each.trial or each.version.version)
                 for each in await items.items(group=group)
                 if each.trial or may_warn(ServiceKey(namespace, group, each.name), each.version)
             ]
-            for code, message, item in await items.review_versions(asked):
-                problem = f"{item or 'an item'} in {namespace}/{group} has a warning"
-                yield Finding(code, "advice", problem, "publish a corrected version.", message)
+            for code, message, item, _ in await items.review_versions(asked):
+                where, remedy = (
+                    f"{item or 'an item'} in {namespace}/{group}",
+                    "publish a corrected version.",
+                )
+                if severity_of(code) is Severity.ADVICE:
+                    yield Finding(code, "advice", f"{where} has a warning", remedy, message)
+                else:
+                    yield Finding(code, "warning", f"{where} is unsafe", remedy, message)
     async for finding in _of_namespaces(visit.namespaces[0]):
         yield finding
 

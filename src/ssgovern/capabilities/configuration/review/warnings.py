@@ -1,7 +1,8 @@
 """Reviews changes, before or after they are published.
 
-Invariants: a review is a request of its own, so it never delays or fails a publish. Nothing is
-stored: the warnings are computed for each reader, with that reader's rights. No secret is read.
+Invariants: a review is a request of its own, so it never delays or fails a publish; `refusal.py`
+does that. Nothing is stored: the warnings are computed for each reader, with that reader's rights.
+No secret is read.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ async def warnings_of(
     context: ReviewContext, changes: Sequence[ItemChange]
 ) -> AsyncIterator[ChangeWarning]:
     """Yield the warnings about changes that are made together."""
-    for key, _, after, trial in changes:
+    for key, _, after, trial, _ in changes:
         if after is not None:
             if trial is not None and _drops(after, trial):
                 message = (
@@ -87,7 +88,7 @@ async def warnings_of(
         if own and capability.item_review:
             async for each in capability.item_review()(context, own):
                 yield each
-    for key, before, after, _ in changes:
+    for key, before, after, *_ in changes:
         if before is not None and after is None and (message := await _in_use(context, key)):
             yield ChangeWarning("deleted-in-use", message, key.service)
 
@@ -129,7 +130,8 @@ async def _change(context: ReviewContext, asked: pb.ReviewedItem) -> ItemChange 
         after = await read(number)
         if after is None or not (may_read or after.author == context.reader):
             return None
-        after = replace(after, version=sent.version, restores=sent.restores or after.restores)
+        if not sent.version:
+            after = replace(after, version=0, restores=sent.restores, accepted=())
     else:
         is_secret = sent.secret or (before is not None and before.secret)
         content, compiled = None if is_secret else sent.content, b""
@@ -143,7 +145,7 @@ async def _change(context: ReviewContext, asked: pb.ReviewedItem) -> ItemChange 
                 compiled = compile_(key, content, ())
         after = replace(version_from_wire(sent), content=content, compiled=compiled)
     before, after = (None if each is None or each.deleted else each for each in (before, after))
-    return ItemChange(key, before, after, trial)
+    return ItemChange(key, before, after, trial, is_published=bool(sent.version))
 
 
 def _drops(after: ConfigVersion, trial: ConfigVersion) -> bool:

@@ -7,13 +7,14 @@ items are never secret.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.bilingual import Language
 from ssgovern.capability import capabilities
 from ssgovern.model import Demand, ServiceKey
 from ssgovern.model.topics import SCHEMA
+from ssgovern.sdk.configuration.values import ChangeWarning
 
 
 class Surroundings(NamedTuple):
@@ -23,6 +24,21 @@ class Surroundings(NamedTuple):
     """Those of the item itself."""
     rivals: Mapping[ServiceKey, Sequence[bytes]]
     """Those of each sibling that the publisher may not publish."""
+
+
+class CompiledChange(NamedTuple):
+    """A change of one item, in compiled forms. An item that does not exist has empty bytes."""
+
+    before: bytes
+    after: bytes
+    earlier: Iterable[bytes]
+    """The item's kept versions that were in force. Reading them is slow."""
+    siblings: Sequence[bytes]
+    now_s: float
+
+
+HazardFinder = Callable[[CompiledChange], list[ChangeWarning]]
+"""Returns the hazards that a change brings about, including those that its content accepts."""
 
 
 class ItemFormat(NamedTuple):
@@ -41,12 +57,8 @@ class ItemFormat(NamedTuple):
 
     A publisher with `config-publish` on everything is not asked for any.
     """
-    check_restore: Callable[[bytes, Sequence[bytes]], None] | None = None
-    """Raises InvalidArgumentError if an earlier version may be restored only with `force`.
-
-    It takes the compiled forms of that version and of those that it replaces. It runs on the
-    event loop.
-    """
+    hazards: Callable[[str], HazardFinder | None] | None = None
+    """Returns the finder for an item's name, or None if no change of that item can be harmful."""
     labels: Callable[[ServiceKey], Mapping[str, str]] | None = None
     """Returns the labels that the node adds to a new version. A restored one keeps its own."""
     sentences: Callable[[bytes, Language], Sequence[str]] | None = None

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping, Sequence
 
 from ssgovern.capabilities.rules.checking.collisions import first_collision
+from ssgovern.capabilities.rules.checking.harm import admitting_any_key, team_of
+from ssgovern.capabilities.rules.checking.hazards import unintended
 from ssgovern.model import Demand, ServiceKey
 from ssgovern.sdk.rules.language.entries import ANY_HOST
 from ssgovern.sdk.rules.language.items import DocumentName
@@ -103,6 +105,11 @@ def _conflict(document: RuleDocument, rival: RuleDocument, stored: Sequence[Rule
             f"{found.entry.id} would take requests for {found.path} at {host} from {rival.title} "
             "(choose other hosts or paths, or have an admin publish this entry once)"
         )
+    is_new_team = document.kind == "consumer" and not any(it.rules for it in stored)
+    if is_new_team and document.rules and team_of(document) not in ("", team_of(rival)):
+        # Only the entry's owner may accept that another team's keys open it.
+        for hazard in unintended(admitting_any_key(rival)):
+            return f"{hazard.rule.id} would accept this team's keys (have it list its consumers)"
     taken = {mark for _, mark in _identities(rival)}
     # A name that an entry still lists would open that entry to the new consumer's key.
     listed = (

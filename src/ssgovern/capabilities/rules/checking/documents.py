@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import chain
-from math import inf
 from typing import Any, NamedTuple
 
 from ssgovern.bilingual import Language, Text
@@ -16,6 +15,7 @@ from ssgovern.capabilities.configuration.validating.formats import ItemFormat, S
 from ssgovern.capabilities.rules.checking.demands import demands_of
 from ssgovern.capabilities.rules.checking.entries import check_entry
 from ssgovern.capabilities.rules.checking.expressions import why_unfit
+from ssgovern.capabilities.rules.checking.harm import finder_for
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT, hidden_rules, is_impossible
 from ssgovern.capabilities.rules.checking.source import SourceNode, fault_at, read_yaml
 from ssgovern.capabilities.rules.sentences import sentence
@@ -27,7 +27,6 @@ from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.items import DocumentName, item_group
 from ssgovern.sdk.rules.language.model import (
     KINDS,
-    ConsumerRule,
     EntryRule,
     LaneRule,
     Rule,
@@ -232,32 +231,6 @@ def _is_long(content: bytes, siblings: Sequence[bytes]) -> bool:
     return is_tricky or sum(map(len, texts)) > config_limits.CONFIG_INLINE_BYTES_MAX
 
 
-def gained_keys(
-    after: Iterable[RuleDocument], before: Iterable[RuleDocument]
-) -> dict[tuple[str, float], ConsumerRule]:
-    """Return the API keys, each with its end, that are new in `after` or valid for longer."""
-
-    def keys_of(documents: Iterable[RuleDocument]) -> Iterator[tuple[str, float, ConsumerRule]]:
-        for rule in (rule for each in documents for rule in each.rules):
-            if isinstance(rule, ConsumerRule) and rule.on:
-                yield from ((key, rule.until_s or inf, rule) for key in rule.keys)
-
-    ends = dict(sorted(each[:2] for each in keys_of(before)))
-    return {(key, end_s): of for key, end_s, of in keys_of(after) if end_s > ends.get(key, -inf)}
-
-
-def _check_restore(restored: bytes, replaced: Sequence[bytes]) -> None:
-    """Reject a version that would undo the revocation of an API key, or postpone its end."""
-    if revived := [*gained_keys(_documents([restored]), _documents(replaced)).values()]:
-        names = ", ".join(sorted({each.name for each in revived}))
-        raise InvalidArgumentError(
-            f"this version has API keys of {names:.200} that have since been revoked or given an"
-            " earlier end. Make new keys with `ss-govern consumers`, or accept the old ones with"
-            f" `ss-govern rules restore {revived[0].document} VERSION --revive-keys`",
-            field="version",
-        )
-
-
 def _sentences(compiled: bytes, language: Language) -> list[str]:
     off = Text("(turned off) ", "（已关闭）").of(language)
     return [
@@ -274,4 +247,4 @@ def _title(item: str) -> str:
     return item if name is None else name.title
 
 
-FORMAT = ItemFormat(_compile, _is_long, _demands, _check_restore, None, _sentences, _title)
+FORMAT = ItemFormat(_compile, _is_long, _demands, finder_for, None, _sentences, _title)

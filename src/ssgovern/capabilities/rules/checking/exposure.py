@@ -8,8 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import cache
 from itertools import product
 
+from ssgovern.capabilities.rules.checking.hazards import Hazard
+from ssgovern.sdk.configuration.hazards import OPEN_ENTRY
+from ssgovern.sdk.configuration.review import INCOMPLETE
 from ssgovern.sdk.rules.language import entries as meaning
 from ssgovern.sdk.rules.language.matching import WILDCARD, compile_match, split_negated
 from ssgovern.sdk.rules.language.model import (
@@ -20,61 +24,74 @@ from ssgovern.sdk.rules.language.model import (
 )
 from ssgovern.sdk.rules.language.request import PlainRequest
 
-_STEPS_MAX = 40_000
-"""The most comparisons of a path with an entry, which bounds a node's time for warnings."""
+_STEPS_MAX = 2_000_000
+"""The most comparisons of a path with an entry, which bounds the time of a check."""
+_STEPS_PER_SOURCE = 10
+_TOO_MANY = "and later entries were not compared, because there are too many"
 
 
-def exposures(entries: Sequence[EntryRule]) -> Iterator[tuple[EntryRule, str]]:
-    """Yield each open entry of one gateway that exposes a guarded path, with a warning."""
-    may_fit = {id(each): _path_test(each.match) for each in entries}
+def open_entries(entries: Sequence[EntryRule]) -> Iterator[Hazard]:
+    """Yield a hazard for each guarded path of one gateway that an open entry exposes."""
+    may_fit = {id(entry): _path_test(entry.match) for entry in entries}
+    guards = [*filter(meaning.is_barrier, entries)]
+    steps = 0
+
+    @cache
+    def tried_at(host: str) -> list[EntryRule]:
+        return meaning.entries_at(host, entries)
+
+    def first_fitting(host: str, path: str, last: EntryRule | None = None) -> EntryRule | None:
+        nonlocal steps
+        request = _request_for(path)
+        for entry in tried_at(host):
+            steps += 1
+            if entry is last or (may_fit[id(entry)](request) and _is_unavoidable(entry)):
+                return entry
+        return None
+
     guarded: dict[str, list[tuple[EntryRule, str, str]]] = {}
-    for guard in filter(meaning.is_barrier, entries):
-        for example in filter(may_fit[id(guard)], _examples(guard)):
+    for guard in guards:
+        for example in (it for it in _examples(guard) if may_fit[id(guard)](_request_for(it))):
             for branch in guard.branches:
                 inner = meaning.forwarded_path(branch, example)
                 guarded.setdefault(branch.target, []).append((guard, example, inner))
-    steps = 0
-    unguarded = (each for each in entries if not meaning.is_barrier(each))
+    unguarded = (entry for entry in entries if not meaning.is_barrier(entry))
     for opened, branch in ((e, b) for e in unguarded for b in e.branches if b.target):
-        warnings: dict[str, str] = {}
+        problems: dict[tuple[Match, str], str] = {}
         for guard, example, inner in guarded.get(branch.target, ()):
-            if (steps := steps + 1) > _STEPS_MAX:
-                yield opened, f"{opened.id} and later entries were not compared: there are too many"
+            if (steps := steps + _STEPS_PER_SOURCE) > _STEPS_MAX:
+                yield Hazard(opened, INCOMPLETE, _TOO_MANY)
                 return
-            sources = filter(may_fit[id(opened)], _sources(branch, inner))
+            sources = (
+                it for it in _sources(branch, inner) if may_fit[id(opened)](_request_for(it))
+            )
             for outer, host in product(sources, opened.hosts or (meaning.ANY_HOST,)):
-                steps += len(entries)
-                tried = meaning.entries_at(host, entries)
-                earlier = filter(_is_unavoidable, tried[: tried.index(opened)])
                 # To open some methods of a guarded path is plainly meant.
-                is_meant = outer == example and opened.match.method and guard in tried
-                if not (is_meant or any(may_fit[id(each)](outer) for each in earlier)):
-                    url = host.replace("*", "x") * bool(opened.hosts) + outer
-                    warnings.setdefault(
-                        guard.id,
-                        f"{opened.id} is open, and passes {url} to "
-                        f"{branch.target} as {inner}, which {guard.id} guards: narrow its path, "
-                        "or guard it too",
+                is_meant = outer == example and opened.match.method and guard in tried_at(host)
+                if not is_meant and first_fitting(host, outer, opened) is opened:
+                    url = host.replace("*", "x") + outer if opened.hosts else outer
+                    problems.setdefault(
+                        (guard.match, branch.target),
+                        f"is open, and passes {url} to {branch.target} as {inner}, which "
+                        f"{guard.id} guards: narrow its path, or guard it too",
                     )
-        yield from ((opened, each) for each in warnings.values())
-    for guard in filter(meaning.is_barrier, entries):
+        for subject, problem in problems.items():
+            yield Hazard(opened, OPEN_ENTRY, problem, subject)
+    for guard in guards:
         for root, host in product(_roots(guard), guard.hosts or (meaning.ANY_HOST,)):
-            if (steps := steps + len(entries)) > _STEPS_MAX:
-                yield guard, f"{guard.id} and later entries were not compared: there are too many"
+            if steps > _STEPS_MAX:
+                yield Hazard(guard, INCOMPLETE, _TOO_MANY)
                 return
-            tried = meaning.entries_at(host, entries)
-            fitting = (each for each in tried if may_fit[id(each)](root) and _is_unavoidable(each))
-            first = next(fitting, guard)
+            first = first_fitting(host, root) or guard
             # An entry that fits the root but nothing below it was written for the root.
-            is_by_chance = not meaning.is_barrier(first) and may_fit[id(first)](f"{root}/x")
-            if is_by_chance and (target := _reached_through(first, guard, root)):
-                yield (
-                    first,
-                    (
-                        f"{guard.id} guards {root}/* but not {root} itself, which the open entry "
-                        f"{first.id} passes to {target}: write `path: [{root}, {root}/*]`"
-                    ),
+            is_by_chance = may_fit[id(first)](_request_for(f"{root}/x"))
+            is_open = is_by_chance and not meaning.is_barrier(first)
+            if is_open and (target := _reached_through(first, guard, root)):
+                problem = (
+                    f"is open, and passes {root} to {target}, while {guard.id} guards only"
+                    f" {root}/*: write `path: [{root}, {root}/*]` there"
                 )
+                yield Hazard(first, OPEN_ENTRY, problem, root)
 
 
 def _roots(guard: EntryRule) -> list[str]:
@@ -110,10 +127,13 @@ def _sources(entry: EntryRule, inner: str) -> list[str]:
     return [each for each in dict.fromkeys(found) if meaning.forwarded_path(entry, each) == inner]
 
 
-def _path_test(match: Match) -> Callable[[str], bool]:
+def _path_test(match: Match) -> Callable[[PlainRequest], bool]:
     """Return whether some request for a path fits a match."""
-    fits = compile_match(meaning.only_paths(meaning.encoded(match)))
-    return lambda path: fits(PlainRequest(path=path, rpc=path[1:]))
+    return compile_match(meaning.only_paths(meaning.encoded(match)))
+
+
+def _request_for(path: str) -> PlainRequest:
+    return PlainRequest(path=path, rpc=path[1:])
 
 
 def _is_unavoidable(entry: EntryRule) -> bool:

@@ -1,20 +1,22 @@
 """Finds rules whose ordinary spelling has a dangerous result. Pure.
 
 Somebody may rely on each of these. A rule whose `note` contains the warning's code gets no warning.
+The hazards for which a node refuses a change are in `harm.py`.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
-from typing import Any, NamedTuple
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from ssgovern.model import Instance
+from ssgovern.sdk.configuration.hazards import Severity, severity_of
+from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.sdk.rules.language import entries, model
-from ssgovern.sdk.rules.language.matching import compile_patterns, parse_address
+from ssgovern.sdk.rules.language.items import DocumentName
+from ssgovern.sdk.rules.language.matching import compile_patterns
 
-ANY_AUDIENCE, COOKIES_LEAVE = "any-audience", "cookies-leave"
 _GATEWAY = "gateway"
-_INSIDE = (".local", ".localhost", ".internal", ".svc", ".lan", ".consul")
 
 
 class Hazard(NamedTuple):
@@ -23,48 +25,42 @@ class Hazard(NamedTuple):
     rule: model.Rule
     code: str
     problem: str
+    subject: Hashable = None
+    """Tells apart the hazards that one rule has under one code."""
+
+    @property
+    def identity(self) -> Hashable:
+        """A key that stays the same if the rule is renamed or moved."""
+        hosts = self.rule.hosts if isinstance(self.rule, model.EntryRule) else ()
+        return self.code, hosts, self.rule.match, self.subject
+
+    @property
+    def is_noted(self) -> bool:
+        """Whether the rule states this intent. A note would outlast a reversal, so it cannot."""
+        return self.code in self.rule.note and severity_of(self.code) is not Severity.REVERSAL
 
     @property
     def message(self) -> str:
         """The warning, with the way to end it."""
+        if severity_of(self.code) is Severity.REVERSAL:
+            return f"{self.rule.id} {self.problem}"
         return f"{self.rule.id} {self.problem}. If you intend this, write {self.code} in its `note`"
+
+    def warning(self, *, needs_acceptance: bool) -> ChangeWarning:
+        """Return the hazard as a warning about its rule's item."""
+        item = DocumentName.from_title(self.rule.document).item
+        is_refused = needs_acceptance and severity_of(self.code) is not Severity.ADVICE
+        return ChangeWarning(self.code, self.message, item, is_refused)
 
 
 def unintended(hazards: Iterable[Hazard]) -> Iterator[Hazard]:
     """Leave out the rules that are off, or that state the intent."""
-    return (each for each in hazards if each.rule.on and each.code not in each.rule.note)
-
-
-def outside_receivers(entry: model.EntryRule) -> list[str]:
-    """Return the public hosts to which an entry passes its clients' cookies."""
-
-    def is_public(host: str) -> bool:
-        address = parse_address(host)
-        return address.is_global if address else "." in host and not host.endswith(_INSIDE)
-
-    edits = entry.request_headers
-    hosts = (each.address.host for each in entry.branches if each.address)
-    return [] if "cookie" in (*edits.remove, *dict(edits.set)) else [*filter(is_public, hosts)]
-
-
-def without_cookies(entry: dict[str, Any]) -> dict[str, Any]:
-    """Return the data of an entry that removes the clients' cookies."""
-    headers = entry.get("headers", {})
-    request = headers.get("request", {})
-    removing = request | {"remove": [*request.get("remove", ()), "cookie"]}
-    return entry | {"headers": headers | {"request": removing}}
+    return (hazard for hazard in hazards if hazard.rule.on and not hazard.is_noted)
 
 
 def of_rule(rule: model.Rule) -> Iterator[Hazard]:
     """Yield the hazards that need nothing but the rule."""
-    if isinstance(rule, model.EntryRule):
-        if rule.auth.jwt and not rule.auth.jwt.audiences:
-            problem = "accepts tokens that were issued for any application: set `audience`"
-            yield Hazard(rule, ANY_AUDIENCE, problem)
-        for host in outside_receivers(rule):
-            remedy = "add `headers: {request: {remove: [cookie]}}`"
-            yield Hazard(rule, COOKIES_LEAVE, f"sends your users' cookies to {host}: {remedy}")
-    elif isinstance(rule, model.CallRule) and rule.retry and not rule.attempt_timeout_s:
+    if isinstance(rule, model.CallRule) and rule.retry and not rule.attempt_timeout_s:
         is_stated = rule.retry.on != model.RetryPolicy().on
         if is_stated and "timeout" in rule.retry.on:
             problem = "retries on timeout, but one slow attempt uses up the call's whole time"
@@ -84,20 +80,11 @@ def of_target(
         yield Hazard(entry, "held-streams", problem)
 
 
-def of_shared_keys(rules: Iterable[model.Rule]) -> Iterator[Hazard]:
-    """Yield the hazards at a gateway at which several teams can have consumers."""
-    for rule in rules:
-        if isinstance(rule, model.EntryRule) and rule.auth.keys and not rule.auth.keys.consumers:
-            remedy = "write `auth: {keys: {consumers: [NAME]}}`"
-            yield Hazard(rule, "any-consumer", f"accepts the API keys of every team: {remedy}")
-
-
 def compared_with(document: model.RuleDocument) -> list[tuple[str, str]]:
     """Return the service and the kind of the other documents that a review needs beside one."""
-    if document.kind in model.GATEWAY_KINDS:
+    if document.kind == "entry":
         sticky = [e for e in document.rules if isinstance(e, model.EntryRule) and e.sticky]
-        routes = [(each.forward, "route") for each in sticky if each.forward]
-        return [*((document.service, kind) for kind in model.GATEWAY_KINDS), *routes]
+        return [(each.forward, "route") for each in sticky if each.forward]
     if document.kind == "alarm":
         return [(document.service, "alarm"), (model.EVERY_SERVICE, "alarm")]
     return [(_GATEWAY, "entry")] if any(map(_is_gateway_limit, document.rules)) else []
@@ -110,12 +97,6 @@ def beside(document: model.RuleDocument, every: Sequence[model.RuleDocument]) ->
         return [e for each in every if each.service in services for e in each.rules if e.on]
 
     service = document.service
-    if document.kind in model.GATEWAY_KINDS:
-        teams = {e.document for e in rules_of(service) if isinstance(e, model.ConsumerRule)}
-        if len(teams) > 1:
-            yield from of_shared_keys(
-                document.rules if document.kind == "entry" else rules_of(service)
-            )
     for rule in document.rules:
         if isinstance(rule, model.AlarmRule) and rule.when.metric == "error-ratio":
             if not any(map(_notices_silence, rules_of(service, model.EVERY_SERVICE))):

@@ -12,7 +12,6 @@ from difflib import get_close_matches
 from itertools import pairwise
 
 from ssgovern.capabilities.rules.checking import hazards
-from ssgovern.capabilities.rules.checking.exposure import exposures
 from ssgovern.model import ServiceKey
 from ssgovern.model.instance import Instance
 from ssgovern.sdk.configuration.values import ChangeWarning
@@ -27,7 +26,6 @@ from ssgovern.sdk.rules.language.matching import (
 
 Warnings = Iterator[tuple[str, str]]
 """Each has its stable code, and its message."""
-SWITCH_OFF = "switch-off"
 _NAMED_MAX = 8
 _NEAR_RATIO, _COMPARED_MAX = 0.8, 20
 _FOREIGN_PARAMETER = re.compile(r"\{[^/]*\}|<[\w:]+>|/:\w+")
@@ -81,18 +79,13 @@ def worded(dangers: Iterable[hazards.Hazard]) -> Warnings:
 
 
 def of_documents(
-    documents: Sequence[model.RuleDocument], others: Sequence[model.RuleDocument], now_s: float
+    documents: Sequence[model.RuleDocument], others: Sequence[model.RuleDocument]
 ) -> Iterator[ChangeWarning]:
     """Yield the warnings that arise between documents. `others` do not change."""
-    items = {each.title: DocumentName.of(each).item for each in (*documents, *others)}
     every = [*documents, *others]
     for document in documents:
         for code, message in worded(hazards.beside(document, every)):
-            yield ChangeWarning(code, message, items[document.title])
-    for gateway in dict.fromkeys(each.service for each in documents if each.kind == "entry"):
-        rules = model.RuleSet.of((e for e in every if e.service == gateway), now_s)
-        for entry, message in exposures(rules.entries):
-            yield ChangeWarning("open-entry", message, items[entry.document])
+            yield ChangeWarning(code, message, DocumentName.of(document).item)
 
 
 def of_receivers(

@@ -10,11 +10,12 @@ import click
 from ssgovern.capabilities.configuration.commands.config import audience_of, audience_options
 from ssgovern.capabilities.configuration.commands.text import show_difference
 from ssgovern.capabilities.configuration.commands.warnings import (
-    check_strictly,
+    check_review,
     print_review,
     strict_options,
 )
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument
+from ssgovern.capabilities.rules.checking.harm import finder_for
 from ssgovern.capabilities.rules.commands.files import LocalDocument, check_together, read_documents
 from ssgovern.capabilities.rules.commands.results import (
     LISTED_MAX,
@@ -39,6 +40,7 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json
 from ssgovern.cli.services.groups import print_group_advice
 from ssgovern.errors import PermissionDeniedError, SsGovernError
+from ssgovern.sdk.configuration.hazards import in_safe_order
 from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import Rule
@@ -210,16 +212,19 @@ async def apply(
 ) -> int:
     """Publish the documents in files and folders that differ from the stored ones.
 
-    All are checked before the first is published. A route, mirror or lane that selects no running
-    instance is published with a warning; `--dry-run` shows the warnings beforehand. So is a rule
-    that some process does not enforce: the warning names the process and the remedy.
+    All are checked before the first is published. A harmful change, such as one that revives a
+    revoked API key, is refused unless you pass its code to `--accept`.
+
+    A route, mirror or lane that selects no running instance is published with a warning;
+    `--dry-run` shows the warnings beforehand. So is a rule that some process does not enforce: the
+    warning names the process and the remedy.
     """
     local = read_documents(paths)
     audience = audience_of(names, zones, audience_labels, percent)
     if audience is not None and release is not None:
         raise click.UsageError("a release goes to all clients: leave out --as-release for a trial")
     async with connected(target) as registry:
-        store = RuleStore(registry, target.group_name)
+        store = RuleStore(registry, target.group_name, accept=accept)
         changes, stored = await _plan(store, local, prune=prune)
         if audience is not None and (new := [c for c in changes if c.action != "change"]):
             raise click.UsageError(
@@ -239,17 +244,23 @@ async def apply(
             )
         refusal = "this token is not allowed to make the change"
         warnings = [ChangeWarning("not-allowed", f"{refusal}: {each.message}") for each in denials]
-        if strict:
+        if strict or dry_run:
             warnings += await _review(store, local, changes)
-            check_strictly(warnings, accept)
+            check_review(warnings, accept, strict=strict)
+        elif len(changes) > 1:
+            # Otherwise a node's refusal would leave half of the changes.
+            risky = [change for change in changes if finder_for(change.name.item)]
+            texts = {it.name: local[it.name] for it in risky if it.name in local}
+            check_review(await _review(store, texts, risky), accept, strict=False)
         is_release = release is not None and not dry_run
-        for number, change in enumerate(changes):
+
+        async def make(change: RuleChange) -> None:
             name, before = change.name, stored.get(change.name)
             newest = 0 if before is None else before.newest
             if name in local and target.json:
                 change.unable = await unable_clients(store, local[name].checked.document)
             if is_release:
-                continue
+                return
             if dry_run and not target.json:
                 show_difference(*_texts(name, local, stored), name.title, "stored", "local")
             elif not dry_run and name in local:
@@ -265,8 +276,10 @@ async def apply(
                 )
             elif not dry_run:
                 change.version = await store.delete(name, comment=comment, if_version=newest)
-            if number < LISTED_MAX or not change.is_routine:
+            if change in changes[:LISTED_MAX] or not change.is_routine:
                 print_change(target, store, change)
+
+        await in_safe_order(changes, make)
         if is_release and changes:
             await _release(store, release or "", changes, local, stored, comment)
             for number, change in enumerate(changes):
@@ -280,7 +293,7 @@ async def apply(
         # still waits for the clients.
         same = [name for name in local if all(name != each.name for each in changes)]
         # Look the instances up last, so that this cannot delay a change in an emergency.
-        if not strict:
+        if not (strict or dry_run):
             warnings += await _review(store, local, changes)
         wait_s = None if dry_run else wait_s
         documents = [each.checked.document for each in local.values()]

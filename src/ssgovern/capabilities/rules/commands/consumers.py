@@ -9,6 +9,7 @@ from typing import ParamSpec, TypeVar
 
 import click
 
+from ssgovern.capabilities.configuration.commands.warnings import accept_option
 from ssgovern.capabilities.rules.commands.results import RuleChange, change_options, unapproved
 from ssgovern.capabilities.rules.consumers import (
     KEY_BYTES,
@@ -89,6 +90,7 @@ async def list_all(target: Target, gateway: str) -> int:
 @click.option("--note", default="", help="Such as whom to contact.")
 @click.option("--until", default="", metavar="DATE", help="The last day, such as 2027-01-15.")
 @click.option("--part", default="", help="The document, on a gateway that teams share.")
+@accept_option
 @_edit_options
 @client_command
 async def add(
@@ -97,13 +99,14 @@ async def add(
     note: str,
     until: str,
     part: str,
+    accept: tuple[str, ...],
     gateway: str,
     comment: str,
     wait_s: float | None,
 ) -> int:
     """Add a consumer, and print its key. The key cannot be shown again."""
     edit = ConsumerEdit("add", name, new_key(secrets.token_bytes(KEY_BYTES)), note, until, part)
-    return await _run(target, gateway, edit, comment, wait_s)
+    return await _run(target, gateway, edit, comment, wait_s, accept)
 
 
 @consumers.command("add-key")
@@ -142,11 +145,16 @@ async def remove(
 
 
 async def _run(
-    target: Target, gateway: str, edit: ConsumerEdit, comment: str, wait_s: float | None
+    target: Target,
+    gateway: str,
+    edit: ConsumerEdit,
+    comment: str,
+    wait_s: float | None,
+    accept: tuple[str, ...] = (),
 ) -> int:
     key = edit.key if edit.action in ("add", "add-key") else None
     async with connected(target) as registry:
-        store = RuleStore(registry, target.group_name)
+        store = RuleStore(registry, target.group_name, accept=accept)
         name, version = await edit_consumer(store, gateway, edit, comment=comment)
         ends_keys, gateways = key is None, None
         if ends_keys and version.version:

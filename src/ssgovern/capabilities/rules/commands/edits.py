@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import click
 
+from ssgovern.capabilities.configuration.commands.warnings import accept_option
 from ssgovern.capabilities.rules.commands.results import (
     RuleChange,
     change_options,
@@ -24,21 +25,27 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import visible
 from ssgovern.cli.services.groups import naming_group
 from ssgovern.errors import NotFoundError
+from ssgovern.sdk.configuration.hazards import KEY_REVIVED
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.parsing import read_canonical
 
 
 @click.command()
 @click.argument("documents", metavar="DOCUMENT...", nargs=-1, required=True)
+@accept_option
 @change_options
 @client_command
 async def delete(
-    target: Target, documents: tuple[str, ...], comment: str, wait_s: float | None
+    target: Target,
+    documents: tuple[str, ...],
+    accept: tuple[str, ...],
+    comment: str,
+    wait_s: float | None,
 ) -> int:
     """Delete documents, such as orders.route or lane.gray. `restore` brings one back."""
     changes = [RuleChange(DocumentName.from_title(each), "delete") for each in documents]
     async with connected(target) as registry:
-        store = RuleStore(registry, target.group_name)
+        store = RuleStore(registry, target.group_name, accept=accept)
         for change in changes:
             async with naming_group(target, registry, change.name.service):
                 await store.get(change.name)
@@ -52,9 +59,8 @@ async def delete(
 @click.command()
 @click.argument("document")
 @click.argument("version", type=click.IntRange(min=1))
-@click.option(
-    "--revive-keys", is_flag=True, help="Allow API keys that were revoked to become valid again."
-)
+@click.option("--revive-keys", is_flag=True, help=f"The same as --accept {KEY_REVIVED}.")
+@accept_option
 @change_options
 @client_command
 async def restore(
@@ -62,16 +68,16 @@ async def restore(
     document: str,
     version: int,
     revive_keys: bool,
+    accept: tuple[str, ...],
     comment: str,
     wait_s: float | None,
 ) -> int:
     """Roll back: publish an earlier VERSION of a document again. This also ends a trial."""
     change = RuleChange(DocumentName.from_title(document), "restore")
     async with connected(target) as registry, naming_group(target, registry, change.name.service):
-        store = RuleStore(registry, target.group_name)
-        change.version = await store.restore(
-            change.name, version, comment=comment, revives_keys=revive_keys
-        )
+        accepted = (*accept, KEY_REVIVED) if revive_keys else accept
+        store = RuleStore(registry, target.group_name, accept=accepted)
+        change.version = await store.restore(change.name, version, comment=comment)
         print_change(target, store, change)
         restored = read_canonical((await store.get(change.name, version)).compiled).document
         number = change.version.version

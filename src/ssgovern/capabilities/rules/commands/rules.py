@@ -12,10 +12,11 @@ import click
 
 from ssgovern.capabilities.configuration.commands.output import describe, document, published_at
 from ssgovern.capabilities.configuration.commands.warnings import (
-    check_strictly,
+    check_review,
     strict_options,
 )
 from ssgovern.capabilities.rules.checking.documents import check_text
+from ssgovern.capabilities.rules.checking.harm import exposures
 from ssgovern.capabilities.rules.checking.source import split_documents
 from ssgovern.capabilities.rules.checking.warnings import (
     near_services,
@@ -112,8 +113,11 @@ def check(
         for name, local in found.items()
         for code, message in of_document(local.checked.document, time.time())
     ]
-    warnings += of_documents(documents, (), time.time())
-    check_strictly(warnings if strict else (), accept)
+    warnings += of_documents(documents, ())
+    for gateway in dict.fromkeys(it.service for it in documents if it.kind == "entry"):
+        exposed = exposures((), [it for it in documents if it.service == gateway], time.time())
+        warnings += (it.warning(needs_acceptance=True) for it, _ in exposed if not it.is_noted)
+    check_review(warnings, accept, strict=strict)
     notes = {name.title: [e.message for e in warnings if e.item == name.item] for name in found}
     if as_json:
         rows = [
@@ -473,7 +477,7 @@ Examples:
   ss-govern rules import --from sentinel gw-flow.json application.yml --service gateway
   ss-govern rules import --from polaris routings.json ratelimits.json > rules.yaml
   kubectl get vs,dr,se -n prod -o yaml | ss-govern rules import --from istio -
-  ss-govern rules import --from spring-cloud-gateway application.yml > entries.yaml
+  ss-govern rules import --from spring-cloud-gateway application.yml --no-login-filter
 """,
 )
 @click.option(
@@ -498,6 +502,12 @@ Examples:
     multiple=True,
     help="A scheme of your own, such as grayLb, that names a service as Spring's lb:// does.",
 )
+@click.option(
+    "--no-login-filter",
+    "is_public",
+    is_flag=True,
+    help="State that the old gateway's code checks no logins. Otherwise every entry is closed.",
+)
 @click.argument(
     "files",
     metavar="FILE...",
@@ -511,6 +521,7 @@ def import_rules(
     service: str,
     namespace: str,
     schemes: tuple[str, ...],
+    is_public: bool,
     files: tuple[str, ...],
     as_json: bool,
 ) -> int:
@@ -523,6 +534,8 @@ def import_rules(
         raise click.UsageError(f"{tool.title()}'s rules have no namespace: leave out --namespace")
     if schemes and tool != "spring-cloud-gateway":
         raise click.UsageError("--lb-scheme is only for --from spring-cloud-gateway")
+    if is_public and tool not in _GATEWAYS:
+        raise click.UsageError("--no-login-filter is only for the routes of a gateway")
     texts = {}
     for file in files:
         try:
@@ -531,7 +544,9 @@ def import_rules(
             raise InvalidArgumentError(f"{file}: {error.message}", field="FILE") from None
     importer = import_module(f"ssgovern.capabilities.rules.importers.{tool.replace('-', '_')}")
     reader = {"values_in": importer.values_in} if tool in _GATEWAYS else {}
-    own = {"schemes": [each.rstrip(":/") for each in schemes]} if schemes else {}
+    own: dict[str, object] = {"is_public": True} if is_public else {}
+    if schemes:
+        own["schemes"] = [scheme.rstrip(":/") for scheme in schemes]
     found = convert(partial(importer.carry_over, **own), texts, service, namespace, **reader)
     if as_json:
         print_json({"yaml": found.text, "rules": found.rules, "notes": found.notes})

@@ -11,7 +11,6 @@ from ssgovern.capabilities.configuration.http.bodies import ReviewWarning
 from ssgovern.capabilities.configuration.items_for import READ, ItemsFor
 from ssgovern.capabilities.rules import consumers
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument
-from ssgovern.capabilities.rules.checking.warnings import SWITCH_OFF
 from ssgovern.capabilities.rules.enforcement.followers import (
     followers_of,
     unable_clients,
@@ -179,8 +178,6 @@ async def _published(
         note_changed(request.scope, [audited_change(checked.name, version)])
     unable = await unable_clients(store, checked.document, partial(_may_read, request))
     review = await store.review({checked.name: (version and version.version) or checked})
-    if isinstance(request.body, bodies.SwitchAsk):
-        review = tuple(each for each in review if each.code != SWITCH_OFF)
     body = bodies.RulesPublished(
         document=title,
         version=None if version is None else version.version or None,

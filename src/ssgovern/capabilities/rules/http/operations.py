@@ -9,6 +9,7 @@ from __future__ import annotations
 from importlib import import_module
 
 from ssgovern.capabilities.configuration import guards
+from ssgovern.capabilities.configuration.http.parameters import AcceptQuery
 from ssgovern.capabilities.rules.http import bodies
 from ssgovern.errors import ErrorCode
 from ssgovern.sdk.configuration import limits as config_limits
@@ -76,6 +77,7 @@ OPERATIONS = (
         errors=(*CHANGING, ErrorCode.REVISION_CONFLICT),
         method="POST",
         guards=(guards.PUBLISH,),
+        query=AcceptQuery,
         body=bodies.RulesAsk,
         body_bytes_max=config_limits.HTTP_CONFIG_BODY_BYTES_MAX,
         anywhere=True,
@@ -110,6 +112,7 @@ OPERATIONS = (
         errors=(*CHANGING, ErrorCode.NOT_FOUND, ErrorCode.REVISION_CONFLICT),
         method="POST",
         guards=(guards.PUBLISH,),
+        query=AcceptQuery,
         body=bodies.ConsumerAsk,
         anywhere=True,
     ),

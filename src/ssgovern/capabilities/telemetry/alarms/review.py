@@ -32,7 +32,7 @@ async def review(
     """Yield a warning for each such alarm. Without a collector, the rules' status says so."""
     alarms = [
         (key.service, document.service, rule)
-        for key, _, after, _ in changes
+        for key, _, after, *_ in changes
         if after and (name := DocumentName.from_item(key.service)) and name.kind == "alarm"
         for document in filter(None, [read_canonical(after.compiled).document])
         if context.allows("read", ServiceKey(key.namespace, DEFAULT_GROUP, document.service))

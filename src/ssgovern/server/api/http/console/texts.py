@@ -97,6 +97,9 @@ OWN_TEXTS = {
     "live": Text("Live", "实时"),
     "connecting": Text("Connecting", "正在连接"),
     "lost": Text("Connection lost", "连接已断开"),
+    "hazards_title": Text("This change is harmful, and was refused", "此变更有危害，已被拒绝"),
+    "hazards_accept": Text("I intend this, and accept", "这是我的本意，我接受"),
+    "hazards_go_on": Text("Make the change", "仍然变更"),
     "response_lost": Text(
         "Connection lost. If you made a change, check whether it was saved.",
         "连接已断开。如果你做了修改，请检查是否已保存。",

@@ -428,6 +428,11 @@
         if (result.told && !result.secret) toast(result.told, kind);
         return;
       }
+      if (result.fields?.hazards) {
+        const detail = { result, requestConfig };
+        document.dispatchEvent(new CustomEvent("ssgovern:refused", { detail }));
+        return;
+      }
       // Forms show errors next to their fields, and an editor shows that the log-in has ended.
       if (
         (xhr.status && elt.closest('#sheet, form.form:has([data-fault="*"])')) ||

@@ -1,0 +1,77 @@
+"""Refuses a change that has a hazard which its publisher has not accepted.
+
+The item's primary decides, so every interface and protocol meets the same check. Only a hazard that
+the change brings about counts, so a stored hazard never blocks an unrelated or urgent change.
+
+No log entry decides this. Of two concurrent versions, each is checked as if it came first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from typing import Any
+
+from ssgovern.capabilities.configuration.packing import unpack_all
+from ssgovern.capabilities.configuration.service import ConfigService
+from ssgovern.capabilities.configuration.validating.formats import (
+    CompiledChange,
+    HazardFinder,
+    claim_on,
+)
+from ssgovern.model import ServiceKey
+from ssgovern.sdk.configuration.hazards import Severity, check_accepted, severity_of
+from ssgovern.sdk.configuration.values import ChangeWarning
+from ssgovern.server.api.native.capabilities import NativeRequest
+from ssgovern.wire.pb import configuration_pb2 as pb
+
+
+def check_hazards(
+    call: NativeRequest[Any],
+    key: ServiceKey,
+    sent: pb.ConfigVersion,
+    version: pb.ConfigVersion,
+    then: Callable[[], None],
+    release: pb.ConfigAttempt | None = None,
+) -> None:
+    """Call `then` unless a compiled `version` is harmful, and record in it what `sent` accepts."""
+    service: ConfigService = call.service
+    claim = claim_on(key.service)
+    format_ = None if claim is None else claim.format()
+    find = format_.hazards(key.service) if format_ and format_.hazards else None
+    if claim is None or format_ is None or find is None or not (version.compiled or sent.deleted):
+        then()
+        return
+    item, is_edit = service.item_named(key), sent.keep.proposal
+    present = None if item is None else item.present
+    accepted = {*sent.accepted}
+    if item is not None and sent.restores and (restored := item.decoded(sent.restores)):
+        # Promoting a trial needs no second acceptance.
+        is_trial = restored.version == item.last and restored.HasField("audience")
+        accepted.update(restored.accepted if is_trial else ())
+    history = () if item is None or is_edit else tuple(item.stored)
+    siblings = service.siblings(key, claim.prefix, release)
+    before = b"" if present is None else present.compiled
+    change = CompiledChange(before, version.compiled, (), siblings, service.wall_ms() / 1000)
+
+    def decide(hazards: list[ChangeWarning]) -> None:
+        # An edit's author has seen the present version, and so undoes nothing by accident.
+        harmless = (Severity.ADVICE, Severity.REVERSAL) if is_edit else (Severity.ADVICE,)
+        hazards = [hazard for hazard in hazards if severity_of(hazard.code) not in harmless]
+        check_accepted(hazards, accepted)
+        version.accepted[:] = sorted({hazard.code for hazard in hazards})
+        then()
+
+    is_long = format_.is_long(version.compiled, [before, *siblings, *history])
+    oldest = 0 if item is None else item.oldest
+    call.compute(_with_history, find, change, history, oldest, then=decide, long=is_long)
+
+
+def _with_history(
+    find: HazardFinder, change: CompiledChange, history: Sequence[bytes], oldest: int
+) -> list[ChangeWarning]:
+    def earlier() -> Iterator[bytes]:
+        for version in map(pb.ConfigVersion.FromString, unpack_all(history, oldest)):
+            if not version.HasField("audience"):
+                yield version.compiled
+
+    return find(change._replace(earlier=earlier()))

@@ -1,0 +1,91 @@
+"""The severity of each review code, and the refusal of changes that are known to be harmful.
+
+A code is a hazard only if it is almost never a false alarm, because a refusal that is often wrong
+teaches people to accept everything.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Collection, Iterable
+from enum import Enum
+from typing import TypeVar
+
+from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.sdk.configuration.values import ChangeWarning
+
+T = TypeVar("T")
+
+_NAMED_MAX = 5
+
+
+class Severity(Enum):
+    """What a node does with a change that has a warning."""
+
+    ADVICE = "advice"
+    """It publishes the change."""
+    EXPOSURE = "exposure"
+    """It refuses the change that brings this about, unless its caller or the rule accepts it."""
+    REVERSAL = "reversal"
+    """It refuses a change that undoes an operator's decision, unless its caller accepts it."""
+
+
+KEY_REVIVED, SWITCH_OFF = "key-revived", "switch-off"
+OPEN_ENTRY, ANY_AUDIENCE, ANY_CONSUMER = "open-entry", "any-audience", "any-consumer"
+SEVERITIES = {
+    KEY_REVIVED: Severity.REVERSAL,
+    SWITCH_OFF: Severity.REVERSAL,
+    OPEN_ENTRY: Severity.EXPOSURE,
+    ANY_AUDIENCE: Severity.EXPOSURE,
+    ANY_CONSUMER: Severity.EXPOSURE,
+}
+"""Every other code is advice, including those of extensions."""
+
+
+def severity_of(code: str) -> Severity:
+    """Return the severity of a review code."""
+    return SEVERITIES.get(code, Severity.ADVICE)
+
+
+def codes_in(accept: str | Iterable[str]) -> list[str]:
+    """Return the codes that a caller has named, also if they are joined by commas."""
+    joined = accept if isinstance(accept, str) else ",".join(accept)
+    return sorted({*joined.lower().replace(",", " ").split()})
+
+
+def check_accepted(warnings: Iterable[ChangeWarning], accepted: Collection[str]) -> None:
+    """Raise InvalidArgumentError if a warning needs an acceptance that the caller has not given.
+
+    The error's field `hazards` has the missing codes, joined by commas.
+    """
+    refused = {
+        f"{warning.message} [{warning.code}]": warning.code
+        for warning in warnings
+        if warning.needs_acceptance and warning.code not in accepted
+    }
+    if refused:
+        codes, lines = ",".join(sorted({*refused.values()})), [*refused][:_NAMED_MAX]
+        if more := len(refused) - len(lines):
+            lines.append(f"and {more} more")
+        remedy = f"If you intend this, pass `--accept {codes}`, or `accept` in the API"
+        raise InvalidArgumentError(
+            "\n".join(["this change is harmful, and was refused:", *lines, remedy]),
+            field="accept",
+            hazards=codes,
+        )
+
+
+async def in_safe_order(changes: Iterable[T], make: Callable[[T], Awaitable[object]]) -> None:
+    """Make changes one by one, postponing each that is harmful only until the others are made."""
+    pending = [*changes]
+    while pending:
+        refused: list[tuple[T, SsGovernError]] = []
+        for change in pending:
+            try:
+                await make(change)
+            except InvalidArgumentError as error:
+                if "hazards" not in error.fields:
+                    raise
+                refused.append((change, error))
+        if len(refused) == len(pending):
+            raise refused[0][1]
+        pending = [change for change, _ in refused]
