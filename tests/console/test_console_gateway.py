@@ -137,6 +137,9 @@ def test_an_entry_and_a_key_are_made_used_and_counted(
         page.fill("[name=hosts]", "Open.example.com")
         shows(page, "#review", "gateway.entry.open-example-com")
         page.click("#publish")
+        # This host reaches without a key what the first entry guards.
+        page.get_by_role("checkbox", name="open-entry").check()
+        page.click("#hazards [value=yes]")
         wait_until(lambda: get(shop.port, "/1", host="open.example.com")[0] == 200)
         assert get(shop.port, "/1")[0] == 404
         shot(page, "gateway")

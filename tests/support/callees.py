@@ -29,7 +29,7 @@ PATIENCE_S = 60.0
 
 def publish_rules(registry: ssgovern.blocking.Registry, *documents: str) -> None:
     for text in documents:
-        registry.configuration.publish(check_text(text).name.item, text)
+        registry.configuration.publish(check_text(text).name.item, text, accept=["switch-off"])
 
 
 @dataclass(frozen=True)

@@ -19,19 +19,26 @@ SWITCH = "kind: switch\nservice: stock\nrules: [{{name: rush, on: {}}}]\n"
 def test_a_release_changes_all_documents_or_none(
     rules_node: NodeProcess, registry: ssgovern.blocking.Registry, tmp_path: Path
 ) -> None:
-    """It adds, changes and deletes at once, and names a switch that it turns off."""
+    """It adds, changes and deletes at once."""
     publish_rules(registry, PART.format("old"), SWITCH.format("true"))
     (tmp_path / "orders.yaml").write_text(PART.format("new"))
     (tmp_path / "stock.yaml").write_text(SWITCH.format("false"))
 
     def apply() -> str:
-        words = ["apply", str(tmp_path), "--prune", "--as-release", "r1", "--wait"]
+        words = [
+            "apply",
+            str(tmp_path),
+            "--prune",
+            "--as-release",
+            "r1",
+            "--wait",
+            "--accept=switch-off",
+        ]
         done = CliRunner().invoke(rules, [*words, "-s", rules_node.address], catch_exceptions=False)
         return done.output
 
     said = apply()
     for line in (
-        "warning: this turns off the switch stock.switch#rush",
         "published orders.route.new version 1",
         "published stock.switch version 2",
         "deleted orders.route.old",

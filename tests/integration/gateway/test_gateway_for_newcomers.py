@@ -84,7 +84,9 @@ def test_the_first_example_exposes_a_service_with_tls_a_key_and_a_canary() -> No
             assert call(second).status_code == 401
 
         beside = "{kind: entry, service: gateway, part: z, rules: [{forward: orders}]}"
-        assert "which gateway.entry#orders guards" in site.apply(beside, options="--dry-run")
+        assert "which gateway.entry#orders guards" in site.apply(
+            beside, options="--dry-run", code=2
+        )
     for each in callees:
         each.stop()
 

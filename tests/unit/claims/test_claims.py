@@ -161,7 +161,7 @@ OF_RULES = {
         ("POST /switches/default", {"service": "NAME", "name": "closed", "on": True}),
         (f"{_RULES}/switch?name=closed&on=true", {}),
     ),
-    "delete": Row("rules delete NAME.switch --wait WAIT"),
+    "delete": Row("rules delete NAME.switch --accept switch-off --wait WAIT"),
 }
 """Each turns a switch on, so that no call reaches an instance. `delete` ends one that is on."""
 
@@ -231,7 +231,9 @@ class Subject:
     async def reset_switch(self, *, is_on: bool = False) -> str:
         """Return the document's newest version."""
         text = (_SWITCH % json.dumps(is_on)).replace("NAME", self.name)
-        await approved(self.site, self.site.http("POST /rules/default", content=text))
+        await approved(
+            self.site, self.site.http("POST /rules/default?accept=switch-off", content=text)
+        )
         await self.until_share(*((0, 0) if is_on else (0.25, 0.75)), self.ruled)
         [found] = [e for e in await self._items.items(f"@{self.name}/") if "switch" in e.name]
         assert await self._items.wait_applied(found.name, timeout=_LONG_S)

@@ -133,14 +133,14 @@ async def _revived_keys(
     after, earlier = _documents([change.after]), []
     if not change.after or KEY_REVIVED in change.after.accepted:
         return []
-    if harm.gained_keys(after, before):
+    if harm.gained_keys(after, before, context.now_s):
         with suppress(NotFoundError):
             earlier = [
                 await items.get(name, kept.version, group=group)
                 for kept in await items.history(name, group=group)
                 if not (kept.deleted or kept.audience or 0 < change.after.version <= kept.version)
             ]
-    return [*harm.revived_keys(after, before, _documents(earlier))]
+    return [*harm.revived_keys(after, before, _documents(earlier), context.now_s)]
 
 
 async def _lost_in_sentinel(context: ReviewContext, change: ItemChange) -> str:

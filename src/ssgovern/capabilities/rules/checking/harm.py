@@ -39,11 +39,11 @@ def _of_item(change: CompiledChange) -> list[ChangeWarning]:
     siblings = [] if kinds == {"switch"} else _parsed(change.siblings)
     before, after = [*old, *siblings], [*new, *siblings]
     hazards = [*switches_turned_off(old, new, change.now_s)]
-    if gained := gained_keys(new, before):
+    if gained := gained_keys(new, before, change.now_s):
         # Most versions have none of these keys, and need not be parsed.
         keys = {key.encode() for key, _ in gained}
         earlier = (compiled for compiled in change.earlier if any(map(compiled.__contains__, keys)))
-        hazards += revived_keys(new, before, _parsed(earlier))
+        hazards += revived_keys(new, before, _parsed(earlier), change.now_s)
     exposed = exposures(before, after, change.now_s, with_paths="entry" in kinds)
     hazards += (hazard for hazard, is_new in exposed if is_new)
     return [hazard.warning(needs_acceptance=not hazard.is_noted) for hazard in hazards]
@@ -110,22 +110,26 @@ def switches_turned_off(before: Documents, after: Documents, now_s: float) -> It
             yield Hazard(rule, SWITCH_OFF, f"is on, and this turns it off: {remedy}")
 
 
-def gained_keys(after: Documents, before: Documents) -> dict[tuple[str, float], ConsumerRule]:
+def gained_keys(
+    after: Documents, before: Documents, now_s: float
+) -> dict[tuple[str, float], ConsumerRule]:
     """Return the API keys, each with its end, that are new in `after` or valid for longer."""
 
     def keys_of(documents: Documents) -> Iterator[tuple[str, float, ConsumerRule]]:
         for rule in (rule for document in documents for rule in document.rules):
-            if isinstance(rule, ConsumerRule) and rule.on:
+            if isinstance(rule, ConsumerRule) and rule.in_force(now_s):
                 yield from ((key, rule.until_s or inf, rule) for key in rule.keys)
 
     ends = dict(sorted((key, end_s) for key, end_s, _ in keys_of(before)))
     return {(key, end_s): of for key, end_s, of in keys_of(after) if end_s > ends.get(key, -inf)}
 
 
-def revived_keys(after: Documents, before: Documents, earlier: Documents) -> Iterator[Hazard]:
+def revived_keys(
+    after: Documents, before: Documents, earlier: Documents, now_s: float
+) -> Iterator[Hazard]:
     """Yield the consumers that get back a key, or a later end, which an earlier version had."""
-    revoked = gained_keys(earlier, before)
-    revived = (rule for key, rule in gained_keys(after, before).items() if key in revoked)
+    revoked = gained_keys(earlier, before, now_s)
+    revived = (rule for key, rule in gained_keys(after, before, now_s).items() if key in revoked)
     for rule in dict.fromkeys(revived):
         remedy = "remove it from your file, and make a new one with `ss-govern consumers`"
         yield Hazard(rule, KEY_REVIVED, f"gets a revoked API key back: {remedy}")
