@@ -42,6 +42,7 @@ class Site:
         self.home, self.stack, self.hosts = home, stack, enter_network(stack, 4, 4)
         flags += (f"--access-admin-token-hash={_ADMIN.id}:{_ADMIN.hash.hex()}",)
         flags += (f"--cluster-secret={os.urandom(32).hex()}", "--dns-anonymous-roles=reader")
+        flags += ("--trusted-network",)
         for name, port in (("dns", 53), ("spring-config", 8888)):
             flags += (f"--{name}-host=0.0.0.0", f"--{name}-port={port}")
         self.cluster = Cluster(home, 3, 0, *flags, place=self._place)

@@ -23,6 +23,7 @@ from ssgovern.runtime.container import check_writable, describe_probe
 from ssgovern.server.node.config import processes
 from ssgovern.server.node.config.keys import ConfigKey, ServerConfig, config_keys
 from ssgovern.server.node.config.load import DEFAULT_FILE, load_config
+from ssgovern.server.node.tls.requirement import credential_hosts, require_tls
 
 if TYPE_CHECKING:
     from ssgovern.server.node.node import NodeReady
@@ -32,6 +33,7 @@ _SHORT = {
     "listen.host": ("--host",),
     "listen.port": ("-p", "--port"),
     "listen.insecure": ("--insecure",),
+    "listen.trusted_network": ("--trusted-network",),
     "data_dir": ("-d",),
     "node.name": ("--name",),
 }
@@ -163,6 +165,7 @@ def run_server(
     from ssgovern.server.node.logs import set_up_logs
     from ssgovern.server.node.process import run
 
+    require_tls(config, credential_hosts(config))
     check_writable(config.data_dir)
     is_supervised = processes.needs_supervisor(config)
     # The supervisor logs to a subdirectory, because the first node logs to `log.dir` and two

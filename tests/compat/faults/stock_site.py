@@ -54,6 +54,7 @@ _PORTS = {
     "sentinel": 8858,
 }
 _FLAGS = (
+    "--trusted-network",
     "--telemetry-start=never",
     "--consul-kv-group=consul",
     "--dns-anonymous-roles=reader",

@@ -41,6 +41,7 @@ class ImageNode:
             "SS_GOVERN_IN_CONTAINER": "true",
             "SS_GOVERN_DATA_DIR": str(self.volume),
             "SS_GOVERN_LISTEN_HOST": "0.0.0.0",
+            "SS_GOVERN_LISTEN_TRUSTED_NETWORK": "true",
             "SS_GOVERN_LISTEN_PORT": str(port),
             "SS_GOVERN_NACOS_HOST": "127.0.0.1",
             "SS_GOVERN_NACOS_PORT": str(self._nacos),

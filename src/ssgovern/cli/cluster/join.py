@@ -28,6 +28,7 @@ _JOIN_HELP = """\b
 Examples:
   ss-govern cluster join --to 127.0.0.1:7420 --port 7450 --data-dir n4
   ss-govern cluster join --to 10.0.0.1 --host 0.0.0.0 --advertise 10.0.0.4:7420 \\
+      --tls-cert node.pem --tls-key node.key --tls-ca ca.pem \\
       --secret-file secret --data-dir /var/lib/ss-govern --write n4.toml
 \b
 Gets the next unused node id from the cluster and starts a node with it; with
@@ -47,6 +48,7 @@ _KEYS = {
     "port": "listen.port",
     "advertise": "listen.advertise",
     "insecure": "listen.insecure",
+    "trusted_network": "listen.trusted_network",
     "secret_file": "cluster.secret_file",
     "tls_cert": "tls.cert",
     "tls_key": "tls.key",
@@ -87,6 +89,9 @@ _KEYS = {
 @click.option(
     "--insecure", is_flag=True, default=None, help="Allow remote clients without access control."
 )
+@click.option(
+    "--trusted-network", is_flag=True, default=None, help="Serve other machines without TLS."
+)
 @click.option("--secret-file", metavar="PATH", help="File with the cluster's secret.")
 @click.option("--tls-cert", metavar="PATH", help="Certificate of the new node; turns TLS on.")
 @click.option("--tls-key", metavar="PATH", help="Private key for --tls-cert.")
@@ -117,6 +122,7 @@ def join(
     """Start a node that joins a running cluster."""
     from ssgovern.server.node.config.keys import numbered_name
     from ssgovern.server.node.config.load import load_config
+    from ssgovern.server.node.tls.requirement import credential_hosts, require_tls
 
     log_for(debug=debug)
     if write is not None and config_file is not None:
@@ -141,6 +147,7 @@ def join(
         flags["node.name"] = numbered_name(chosen)
         config = load_config(config_file, os.environ, flags)
     if write is not None:
+        require_tls(config, credential_hosts(config))
         write_new(write, toml_of(flags), mode=0o644)
         click.echo(f"{write} is for node {chosen}: ss-govern server --config {write}")
         return EXIT_OK

@@ -12,6 +12,8 @@ from ssgovern.server.node.config.keys import ProtocolSection
 class DnsSettings(ProtocolSection):
     """`[dns]`: the port for DNS clients."""
 
+    carries_credentials = False
+
     port: Annotated[
         int, Field(ge=0, le=65535, description="port for DNS clients, usually 8600; 0: off")
     ] = 0

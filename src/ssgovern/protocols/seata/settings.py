@@ -43,6 +43,8 @@ _Name = Annotated[str, AfterValidator(_name), Allowed("a name")]
 class SeataSettings(ProtocolSection):
     """`[seata]`: the port for Seata clients."""
 
+    carries_credentials = False
+
     port: Annotated[
         int, Field(ge=0, le=65535, description="port for Seata clients, usually 8091; 0: off")
     ] = 0

@@ -18,6 +18,8 @@ def _namespaces(text: str) -> str:
 class SentinelSettings(ProtocolSection):
     """`[sentinel]`: the port that takes the place of Sentinel's dashboard."""
 
+    carries_credentials = False
+
     port: Annotated[
         int,
         Field(ge=0, le=65535, description="port for Sentinel's heartbeats, usually 8858; 0: off"),

@@ -177,13 +177,15 @@ def _security(facts: NodeFacts) -> Iterator[Finding]:
         remedy = "remove it: with an empty data_dir, the node would start without access control."
         yield Finding("access-off", "warning", "listen.insecure is set", remedy)
     if not settings["tls.cert"]:
-        if settings.get("listen.published_locally") == "true":
+        if "true" in map(settings.get, ("listen.trusted_network", "listen.published_locally")):
             level = "advice"
         remedy = (
             "tokens and secrets cross the network unencrypted. Set tls.cert, tls.key and tls.ca."
         )
         if settings.get("cluster.peers"):
             remedy += " With the Helm chart, set tls.existingSecret instead; all nodes must stop."
+        if level == "warning":
+            remedy += " From 0.10 on, a node needs either TLS or listen.trusted_network."
         yield Finding("tls-off", level, "TLS is off", remedy)
     if facts.certificates:
         left_ms = min(each.not_after_ms for each in facts.certificates) - facts.answered_ms

@@ -1,6 +1,6 @@
 """Implements `ss-govern server --check`: finds faults that would keep a node from starting.
 
-It checks certificates, directories, the owner of the data, access control, and addresses.
+It checks TLS, directories, the owner of the data, access control, and addresses.
 Invariants: nothing is created or changed; if a node is already running with this configuration, its
 use of the data directory and the ports is not reported as a fault.
 """
@@ -22,6 +22,7 @@ from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.membership import identity
 from ssgovern.server.node.membership.cluster_secrets import ClusterSecrets, check_strength
 from ssgovern.server.node.offline.markers import check_finished
+from ssgovern.server.node.tls.requirement import credential_hosts, require_tls
 from ssgovern.transport.listening import listen
 
 _WRITABLE = os.R_OK | os.W_OK
@@ -76,6 +77,7 @@ def _noted(faults: list[str]) -> Iterator[None]:
 
 
 def _check_tls(config: ServerConfig) -> None:
+    require_tls(config, credential_hosts(config))
     if config.tls.cert:
         # Imported lazily, so that a node without TLS does not load the certificate library.
         from ssgovern.server.node.tls.ports import NodeTls

@@ -191,10 +191,11 @@ def test_repeated_denials_are_advice() -> None:
     assert [(each.level, each.detail) for each in found] == [("advice", "shop: register, 3 times")]
 
 
-def test_a_container_that_is_published_locally_needs_no_tls() -> None:
+@pytest.mark.parametrize("key", ["listen.trusted_network", "listen.published_locally"])
+def test_a_trusted_network_needs_no_tls(key: str) -> None:
     """Regression: `doctor` failed for an untouched compose file."""
     reports = sound()
     for report in reports:
-        report.facts.settings.update({"tls.cert": "", "listen.published_locally": "true"})
+        report.facts.settings.update({"tls.cert": "", key: "true"})
     found = check_list(status(), facts_of(reports))
     assert [(each.check, each.level) for each in found] == [("tls-off", "advice")]

@@ -9,6 +9,7 @@ import pytest
 
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.load import load_config
+from ssgovern.server.node.tls.requirement import credential_hosts, require_tls
 
 EXAMPLES = Path(__file__).parents[4] / "examples"
 CODE = ("notes", "clients", "spring", "spring-access")
@@ -29,8 +30,9 @@ def loaded(file: Path, directory: Path) -> ServerConfig:
 
 @pytest.mark.parametrize("file", FILES, ids=lambda file: str(file.relative_to(EXAMPLES)))
 def test_an_example_is_a_valid_configuration(file: Path, tmp_path: Path) -> None:
-    """Every example configuration loads without faults."""
-    loaded(file, tmp_path)
+    """Every example configuration loads without faults, and has TLS if it leaves loopback."""
+    config = loaded(file, tmp_path)
+    require_tls(config, credential_hosts(config))
 
 
 @pytest.mark.parametrize("directory", DIRECTORIES, ids=lambda directory: directory.name)

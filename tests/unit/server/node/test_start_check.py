@@ -87,6 +87,7 @@ def test_a_candidate_needs_an_admin_only_if_it_brings_data(tmp_path: Path) -> No
         tmp_path,
         node__id="1",
         listen__host="0.0.0.0",
+        listen__trusted_network="true",
         listen__port=str(port := free_port()),
         listen__advertise=f"10.99.0.1:{port}",
         http__port="0",

@@ -103,6 +103,9 @@ def _with_key_options(command: Callable[..., int]) -> Callable[..., int]:
 )
 @_with_key_options
 @click.option("--insecure", is_flag=True, help="Serve other machines without access control.")
+@click.option(
+    "--trusted-network", is_flag=True, default=None, help="Serve other machines without TLS."
+)
 @click.option("--debug", is_flag=True, help="Show a traceback on errors.")
 @click.pass_context
 def telemetry(
@@ -112,6 +115,7 @@ def telemetry(
     file: Path | None,
     token_file: str | None,
     insecure: bool,
+    trusted_network: bool | None,
     **given: Any,
 ) -> int:
     """Run a collector until SIGTERM or Ctrl-C, or query the collectors."""
@@ -127,7 +131,8 @@ def telemetry(
 
     if not is_installed():
         raise ConfigError(NOT_INSTALLED)
-    config = load_config(file, os.environ, {key: given[_variable(key)] for key in _KEYS})
+    flags = {key: given[_variable(key)] for key in _KEYS}
+    config = load_config(file, os.environ, flags | {"listen.trusted_network": trusted_network})
     logs = set_up_logs(config.log)
     allow_connections()
     try:
@@ -144,6 +149,7 @@ async def _collect(
     from ssgovern.cli.interrupt import stop_requested
     from ssgovern.collector.as_child import collector_of
     from ssgovern.runtime.tasks import cancelled
+    from ssgovern.server.node.tls.requirement import require_tls
 
     settings = config.section("telemetry")
     settings = settings.model_copy(
@@ -153,6 +159,7 @@ async def _collect(
     config = config.model_copy(update={"telemetry": settings, "listen": listen})
     if config.tls.ca and not config.tls.cert:
         raise ConfigError("nodes with TLS need collectors with TLS: give --tls-cert and --tls-key")
+    require_tls(config, {"telemetry": settings.host})
     own = config.tls.cert, config.tls.key
     describe_probe(settings.host.split(",")[0], settings.http_port, "/healthz/ready", *own)
     instructions = instructions_for(config, server=server, token_file=token_file)

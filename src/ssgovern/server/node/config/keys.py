@@ -11,7 +11,7 @@ import socket
 from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cache
-from typing import Annotated, Any, Literal, get_args, get_origin
+from typing import Annotated, Any, ClassVar, Literal, get_args, get_origin
 
 from annotated_types import Ge, Gt, Le
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, create_model
@@ -113,6 +113,9 @@ class PortSection(Section):
 class ProtocolSection(PortSection):
     """The keys that all protocols of other registries share. Port 0 turns a protocol off."""
 
+    carries_credentials: ClassVar[bool] = True
+    """False lets the port listen beyond loopback without TLS."""
+
     host: Annotated[
         str,
         AfterValidator(values.hosts_to_listen("the key port")),
@@ -158,9 +161,12 @@ class ListenConfig(PortSection):
         bool,
         Field(description="allow unauthenticated full access while no admin is set up"),
     ] = False
-    published_locally: Annotated[
+    trusted_network: Annotated[
         bool,
-        Field(description="tell `doctor` that the container publishes its ports on 127.0.0.1"),
+        Field(description="serve other machines without TLS: no stranger can read the traffic"),
+    ] = False
+    published_locally: Annotated[
+        bool, Field(description="older name of listen.trusted_network, which 0.9 accepts too")
     ] = False
     advertise: Annotated[
         str,
@@ -168,6 +174,11 @@ class ListenConfig(PortSection):
         Allowed("host:port at which clients and other nodes reach this one"),
         Field(description="host:port at which others reach this node, if not where it listens"),
     ] = ""
+
+    @property
+    def is_network_trusted(self) -> bool:
+        """Whether the operator allows credentials to cross the network without TLS."""
+        return self.trusted_network or self.published_locally
 
 
 class HttpConfig(PortSection):
