@@ -39,7 +39,8 @@ COPY --from=libraries /opt/ss-govern /opt/ss-govern
 COPY deploy/healthcheck.py /opt/ss-govern/healthcheck.py
 
 # From outside a container only what listens on all addresses is reached. Such a node requires
-# access control, and creates its first admin if it has none.
+# access control, and creates its first admin if it has none. It also requires TLS or
+# SS_GOVERN_LISTEN_TRUSTED_NETWORK, because the image cannot know where its ports are published.
 ENV PATH=/opt/ss-govern/bin:$PATH \
     PYTHONDONTWRITEBYTECODE=1 \
     HOME=/var/lib/ss-govern \

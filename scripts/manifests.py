@@ -16,10 +16,18 @@ from ssgovern.version import __version__
 
 ROOT = Path(__file__).resolve().parent.parent
 CHART = ROOT / "deploy/helm/ss-govern"
-MANIFEST = ROOT / "deploy/kubernetes/ss-govern.yaml"
+MANIFESTS = ROOT / "deploy/kubernetes"
+VARIANTS = {
+    "tls": "tls.existingSecret=ss-govern-tls",
+    "trusted-network": "settings.listen.trusted_network=true",
+}
+"""Each has a folder, so that `kubectl apply` of the parent fails instead of choosing one."""
 
 # As in the manifests of earlier releases, which must upgrade in place on any number of hosts.
-_VALUES = "image.repository=ss-govern,replicas=null,spread=preferred"
+_VALUES = (
+    "image.repository=ss-govern,replicas=null,spread=preferred,"
+    "collector.tokenSecret=ss-govern-collector"
+)
 _HEAD = """\
 # Three or more nodes and a collector. Set your image in both; see docs/en/operate/kubernetes.md.
 # `make manifests` writes this file from the chart in deploy/helm/.
@@ -30,9 +38,10 @@ _HEAD = """\
 """
 
 
-def rendered(helm: str | Path) -> str:
-    """Return the plain manifest."""
+def rendered(helm: str | Path, variant: str) -> str:
+    """Return a plain manifest."""
     command = [str(helm), "template", "ss-govern", str(CHART), "--set", _VALUES]
+    command += ["--set", VARIANTS[variant]]
     # The manifest must suit old clusters too.
     command += ["--kube-version", "1.27.0"]
     text = subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True).stdout
@@ -42,7 +51,7 @@ def rendered(helm: str | Path) -> str:
 
 
 def main() -> None:
-    """Write both files."""
+    """Write the chart's version and the manifests."""
     folders = [*os.get_exec_path(), str(ROOT / ".compat/registries/kubernetes/env/bin")]
     helm = shutil.which("helm", path=os.pathsep.join(folders))
     if helm is None:
@@ -52,7 +61,8 @@ def main() -> None:
     chart = CHART / "Chart.yaml"
     head = chart.read_text("utf-8").partition("\nversion: ")[0]
     chart.write_text(f"{head}\nversion: {semantic}\nappVersion: {__version__}\n", "utf-8")
-    MANIFEST.write_text(rendered(helm), "utf-8")
+    for variant in VARIANTS:
+        (MANIFESTS / variant / "ss-govern.yaml").write_text(rendered(helm, variant), "utf-8")
 
 
 if __name__ == "__main__":

@@ -17,8 +17,8 @@ services:
       SS_GOVERN_NACOS_ANONYMOUS_ROLES: registrar,config-reader
       # SS_GOVERN_ACCESS_APP_USER: nacos
       # SS_GOVERN_ACCESS_APP_PASSWORD: ${NACOS_PASSWORD:?}
-      # Remove this line if you publish a port on another address than 127.0.0.1.
-      SS_GOVERN_LISTEN_PUBLISHED_LOCALLY: "true"
+      # Replace this line by TLS if you publish a port on another address than 127.0.0.1.
+      SS_GOVERN_LISTEN_TRUSTED_NETWORK: "true"
       SS_GOVERN_BACKUP_DIR: /var/lib/ss-govern-backups
       # For `docker compose exec nacos ss-govern ...`.
       SS_GOVERN_TOKEN_FILE: /var/lib/ss-govern/admin.token

@@ -14,8 +14,8 @@ services:
     # With SS_GOVERN_TELEMETRY_PROCESSES=2, also map 4319 and 4320.
     ports: ["127.0.0.1:7420:7420", "127.0.0.1:7421:7421", "127.0.0.1:4317:4317", "127.0.0.1:4318:4318"]
     environment:
-      # Remove this line if you publish a port on another address than 127.0.0.1.
-      SS_GOVERN_LISTEN_PUBLISHED_LOCALLY: "true"
+      # Replace this line by TLS if you publish a port on another address than 127.0.0.1.
+      SS_GOVERN_LISTEN_TRUSTED_NETWORK: "true"
       SS_GOVERN_BACKUP_DIR: /var/lib/ss-govern-backups
       # For SkyWalking's agents, add "127.0.0.1:11800:11800" above, and uncomment this line.
       # SS_GOVERN_TELEMETRY_SKYWALKING_PORT: "11800"

@@ -22,6 +22,7 @@ import yaml
 from servers.control_plane import (
     BIN,
     CHART,
+    CHOICES,
     IMAGE,
     MANAGER,
     WAIT_S,
@@ -33,13 +34,13 @@ from servers.control_plane import (
 from support.certificates import Papers
 from support.forked import run_forked
 from support.hosts import Hosts
-from support.pods import MANIFEST, ROOT, Pods, documented, files_in, manifests
+from support.pods import ROOT, Pods, documented, files_in, manifests, plain_manifest
 from support.ports import free_port
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(900)
 
-INSTALL = f"helm install ss-govern {CHART} --set {IMAGE}"
+INSTALL = f"helm install ss-govern {CHART} --set {IMAGE},{CHOICES}"
 UPGRADE = f"helm upgrade ss-govern {CHART} --reset-then-reuse-values"
 RELEASES = {"0.2.0": "7efdc27b", "0.3.0": "d7168382", "0.5.0": "c3fb523f"}
 EVERYTHING = (
@@ -62,11 +63,12 @@ def uids(objects: dict[str, Any]) -> set[str]:
     return {each["metadata"]["uid"] for each in objects.values()}
 
 
-def test_the_plain_manifest_is_the_chart_s_output() -> None:
+@pytest.mark.parametrize("variant", ["tls", "trusted-network"])
+def test_the_plain_manifest_is_the_chart_s_output(variant: str) -> None:
     """`make manifests` has been run since the chart changed."""
     assert render().returncode == 0
-    rendered = runpy.run_path(str(ROOT / "scripts/manifests.py"))["rendered"](BIN / "helm")
-    assert rendered == MANIFEST.read_text("utf-8")
+    rendered = runpy.run_path(str(ROOT / "scripts/manifests.py"))["rendered"]
+    assert rendered(BIN / "helm", variant) == plain_manifest(variant)
 
 
 @pytest.mark.parametrize(
@@ -74,6 +76,9 @@ def test_the_plain_manifest_is_the_chart_s_output() -> None:
     [
         ("image.repository=", "push it to your registry"),
         ("priority=1,priorityClassName=own", "set either priority"),
+        ("settings.listen=null", "set settings.listen.trusted_network=true"),
+        ("settings.listen.trusted_network=false", "set tls.existingSecret"),
+        ("collector.tokenSecret=", "set collector.tokenSecret"),
         ("replicas=2", "replicas"),
         ("replicaCount=5", "replicaCount"),
         ("gateway.enabled=true", "set gateway.tokenSecret"),
@@ -116,7 +121,7 @@ def test_install_reconfigure_and_scale(plane: ControlPlane) -> None:
     grown = here.roll_out(5)
     assert uids(pods) < uids(grown)
     assert len({each["spec"]["nodeName"] for each in grown.values()}) == 5
-    forgetful = here.attempt(f"helm upgrade ss-govern {CHART} --set {IMAGE}")
+    forgetful = here.attempt(f"helm upgrade ss-govern {CHART} --set {IMAGE},{CHOICES}")
     assert "cluster leave ss-govern-3 ss-govern-4 --wait" in forgetful.stderr
     here.report("ss-govern-4", is_ready=False)
     here.run(documented("--set replicas=4"))
@@ -261,7 +266,7 @@ def test_gateways_and_collectors_spread_over_zones(plane: ControlPlane) -> None:
 
 
 def test_the_chart_of_0_5_upgrades_and_gains_backups(plane: ControlPlane, tmp_path: Path) -> None:
-    """Its values need no change, and Helm prints the steps that a second volume needs."""
+    """Helm prints the steps that a second volume needs."""
     here = plane.namespace("old-chart")
 
     def is_replaced(name: str, uid: str) -> bool:
@@ -270,9 +275,9 @@ def test_the_chart_of_0_5_upgrades_and_gains_backups(plane: ControlPlane, tmp_pa
 
     if here.attempt(f"git archive c3fb523f deploy/helm | tar -x -C {tmp_path}").returncode:
         pytest.skip("the repository's history is missing")
-    here.run(INSTALL.replace(str(ROOT), str(tmp_path)))
+    here.run(f"helm install ss-govern {tmp_path}/deploy/helm/ss-govern --set {IMAGE}")
     here.roll_out(3)
-    here.run(UPGRADE)
+    here.run(f"{UPGRADE} --set {CHOICES}")
     here.roll_out(3)
     assert "ss-govern-start" in plane.items(f"{here.core}/configmaps")
     with_backups = f"{UPGRADE} --set backups.enabled=true"
@@ -283,6 +288,41 @@ def test_the_chart_of_0_5_upgrades_and_gains_backups(plane: ControlPlane, tmp_pa
         here.settle(lambda name=name, old=old: is_replaced(name, old["metadata"]["uid"]))
     for pod in here.roll_out(3).values():
         assert "backups" in [each["name"] for each in pod["spec"]["volumes"]]
+
+
+def test_an_upgrade_without_tls_asks_before_any_pod_stops(
+    plane: ControlPlane, tmp_path: Path
+) -> None:
+    """From 0.9, Helm asks for the statement and the collector's token, and TLS stays off."""
+    here = plane.namespace("cleartext")
+    if here.attempt(f"git archive 3969fe8b deploy/helm | tar -x -C {tmp_path}").returncode:
+        pytest.skip("the repository's history is missing")
+    here.run(f"helm install ss-govern {tmp_path}/deploy/helm/ss-govern --set {IMAGE}")
+    before = uids(here.roll_out(3))
+    statement, token = CHOICES.split(",")
+    assert here.attempt(UPGRADE).returncode
+    assert statement in here.attempt(f"{UPGRADE} --set {token}").stderr
+    assert "set collector.tokenSecret" in here.attempt(f"{UPGRADE} --set {statement}").stderr
+    assert "stop all nodes" in here.attempt(f"{UPGRADE} --set {token},tls.existingSecret=t").stderr
+    assert uids(here.roll_out(3)) == before
+
+    here.run(f"{UPGRADE} --set {CHOICES}")
+    pods = here.roll_out(3)
+    assert not before & uids(pods)
+    assert "SS_GOVERN_TLS" not in json.dumps(pods)
+
+
+def test_the_values_of_cluster_init_need_no_further_choice(tmp_path: Path) -> None:
+    """They give TLS and a collector's token, and rendering twice gives the same result."""
+    assert run_forked("cluster", "init", "--kubernetes=test", cwd=tmp_path).returncode == 0
+    values = tmp_path / "cluster/kubernetes/values.yaml"
+    assert render().returncode == 0
+    command = BIN / "helm", "template", "ss-govern", CHART, "-f", values, "--set", IMAGE
+    first, second = (subprocess.check_output(command, text=True) for _ in range(2))
+    assert first == second
+    assert "TRUSTED_NETWORK" not in first
+    collector = json.dumps(manifests(first)["StatefulSet", "ss-govern-collector"])
+    assert ("SS_GOVERN_TLS_CERT" in collector, "admin.token" in collector) == (True, False)
 
 
 def test_an_upgrade_keeps_the_nodes_connected(plane: ControlPlane) -> None:
@@ -401,10 +441,13 @@ def test_a_released_manifest_upgrades_in_place(plane: ControlPlane, release: str
     before = kept()
     if release == "0.2.0":
         here.run(documented("kubectl annotate"))
-    here.run("kubectl apply -f deploy/kubernetes/")
+    assert here.attempt("kubectl apply -f deploy/kubernetes/").returncode
+    assert uids(here.roll_out(5)) == uids(pods)
+    here.run("kubectl apply -f deploy/kubernetes/trusted-network/")
     assert not uids(pods) & uids(here.roll_out(5))
 
     adopt = documented("--take-ownership")
+    adopt = adopt.replace("tls.existingSecret=ss-govern-tls", CHOICES.partition(",")[0])
     assert "would delete nodes" in here.attempt(adopt.replace("replicas=N", "replicas=3")).stderr
     here.run(adopt.replace("replicas=N", "replicas=5"))
     here.roll_out(5)
@@ -419,7 +462,7 @@ def test_the_pods_run_with_tls_and_tokens(tmp_path: Path, *, has_ipv6: bool) -> 
     more = (
         f"ipv6={json.dumps(has_ipv6)},protocols.dns=53,settings.session.ttl_ms=null",
         "protocols.seata=8091,settings.seata.allowed_networks=192.0.2.0/24",
-        "settings.seata.anonymous_roles=operator,settings.tls=null",
+        "settings.seata.anonymous_roles=operator,settings.tls=null,settings.listen=null",
     )
     found = manifests(render(*EVERYTHING, *more).stdout)
     nodes = [f"ss-govern-{number}" for number in range(3)]

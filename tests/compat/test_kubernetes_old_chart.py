@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 from installers.registries import has_registry
-from servers.control_plane import BIN
+from servers.control_plane import BIN, CHOICES
 from support.forked import run_forked
 from support.hosts import Hosts
 from support.pods import NAMESPACE, ROOT, Pods, files_in, manifests
@@ -37,7 +37,7 @@ def pods(tmp_path: Path) -> Iterator[Pods]:
 
 
 def render(pods: Pods, chart: Path = ROOT / "deploy/helm/ss-govern") -> None:
-    fixed = "ss-govern", chart, "-n", NAMESPACE, "--set=image.repository=ss-govern"
+    fixed = "ss-govern", chart, "-n", NAMESPACE, f"--set=image.repository=ss-govern,{CHOICES}"
     pods.manifests = manifests(
         subprocess.check_output([BIN / "helm", "template", *fixed], text=True)
     )
@@ -67,7 +67,7 @@ def restart_in_turn(pods: Pods, *names: str) -> None:
 
 
 def retire_first_token(pods: Pods) -> None:
-    """Follow `doctor`'s advice, except for the collector's restart."""
+    """Follow `doctor`'s advice."""
     assert "[first-token]" in admin(pods, "ss-govern doctor || true")
     secret = pods.secrets["ss-govern"]
     secret["admin.token"] = admin(pods, "ss-govern access tokens create --role admin").encode()
@@ -77,7 +77,7 @@ def retire_first_token(pods: Pods) -> None:
 
 
 def test_the_chart_of_0_5_upgrades_with_its_secret(pods: Pods, tmp_path: Path) -> None:
-    """An old pod can restart midway, and a collector whose token was retired is not ready."""
+    """An old pod can restart midway, and the collector does not depend on the admin's token."""
     archive = f"git archive c3fb523f deploy/helm | tar -x -C {tmp_path}"
     subprocess.run(["sh", "-ec", archive], cwd=ROOT, check=True)
     assert run_forked("access", "init", "--cluster", f"--write={tmp_path}/s").returncode == 0
@@ -90,9 +90,11 @@ def test_the_chart_of_0_5_upgrades_with_its_secret(pods: Pods, tmp_path: Path) -
     pods.manifests["StatefulSet", "ss-govern"] = old
     restart_in_turn(pods, NODES[0])
     render(pods)
+    token = admin(pods, "ss-govern access tokens create --role telemetry-collector")
+    pods.secrets["collector"] = {"token": token.encode()}
     start(pods, COLLECTOR)
     retire_first_token(pods)
-    wait_until(lambda: not pods.is_ready(COLLECTOR), pods.logs, 120)
+    wait_until(lambda: pods.is_ready(COLLECTOR), pods.logs, 120)
     restart_in_turn(pods, COLLECTOR)
     start(pods, NODES[3])
     until_whole(pods, 4)

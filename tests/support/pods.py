@@ -20,7 +20,7 @@ import yaml
 from support.containers import ROOT, USER, Container, has_users
 from support.hosts import Hosts
 
-MANIFEST = ROOT / "deploy/kubernetes/ss-govern.yaml"
+MANIFESTS = ROOT / "deploy/kubernetes"
 NAMESPACE = "test"
 
 
@@ -37,15 +37,31 @@ def documented(word: str) -> str:
     return line
 
 
+def plain_manifest(variant: str) -> str:
+    return (MANIFESTS / variant / "ss-govern.yaml").read_text("utf-8")
+
+
 def manifests(text: str | None = None) -> dict[tuple[str, str], Any]:
-    """Return manifests by kind and name; by default, the plain ones."""
-    documents = yaml.safe_load_all(MANIFEST.read_text("utf-8") if text is None else text)
+    """Return manifests by kind and name; by default, the plain ones with TLS."""
+    documents = yaml.safe_load_all(plain_manifest("tls") if text is None else text)
     return {(each["kind"], each["metadata"]["name"]): each for each in documents if each}
 
 
 def files_in(folder: Path) -> dict[str, bytes]:
     """Return the keys of the Secret that `--from-file` makes of a folder."""
     return {each.name: each.read_bytes() for each in folder.iterdir()}
+
+
+def generated_secrets(folder: Path) -> dict[str, dict[str, bytes]]:
+    """Return the Secrets that `kubectl apply -k` makes of the folder from `cluster init`."""
+    generators = yaml.safe_load((folder / "kustomization.yaml").read_text())["secretGenerator"]
+    return {
+        secret["name"]: {
+            file.partition("=")[0]: (folder / file.rpartition("=")[2]).read_bytes()
+            for file in secret["files"]
+        }
+        for secret in generators
+    }
 
 
 class Pods:

@@ -15,7 +15,8 @@ image:
 existingSecret: ss-govern
 
 tls:
-  # A Secret with tls.crt, tls.key and ca.crt turns TLS on.
+  # A Secret with tls.crt, tls.key and ca.crt turns TLS on. Required, unless you set
+  # settings.listen.trusted_network to true, as in a service mesh.
   existingSecret: ""
 
 # At least 3. A node must leave the cluster before you lower it. null omits the field.
@@ -108,7 +109,7 @@ extraVolumeMounts: []
 collector:
   enabled: true
   replicas: 1
-  # A Secret whose key `token` has the role telemetry-collector. Default: the nodes' admin.token.
+  # Required: a Secret whose key `token` has the role telemetry-collector.
   tokenSecret: ""
   # Keys of [telemetry], such as {records_hours: 24}. Keep disk_bytes below the volume's size.
   # {skywalking_port: 11800} also opens that port for SkyWalking's agents.

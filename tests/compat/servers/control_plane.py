@@ -23,6 +23,8 @@ from support.waiting import wait_until
 BIN = REGISTRIES / "kubernetes/env/bin"
 CHART = ROOT / "deploy/helm/ss-govern"
 IMAGE = "image.repository=registry.example/ss-govern"
+CHOICES = "settings.listen.trusted_network=true,collector.tokenSecret=collector"
+"""The values that the chart requires besides the image, for a cluster without TLS."""
 ZONES = {f"host-{number}": zone for number, zone in enumerate("aaabbc")}
 WAIT_S = 400.0
 MANAGER = "system:kube-controller-manager"
@@ -37,7 +39,7 @@ def render(*values: str, namespace: str = "test") -> subprocess.CompletedProcess
     if not has_registry("kubernetes"):
         pytest.skip("Kubernetes is not installed: it needs micromamba")
     command = [str(BIN / "helm"), "template", "ss-govern", str(CHART), "-n", namespace]
-    settings = [f"--set={each}" for each in (IMAGE, *values)]
+    settings = [f"--set={each}" for each in (IMAGE, CHOICES, *values)]
     return subprocess.run([*command, *settings], capture_output=True, text=True, check=False)
 
 

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import json
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
+from support.forked import run_forked
 from support.hosts import Hosts
-from support.pods import Pods, files_in, manifests
+from support.pods import NAMESPACE, Pods, generated_secrets, manifests
 from support.waiting import wait_until
 
 pytestmark = pytest.mark.timeout(900)
@@ -22,16 +21,14 @@ COLLECTOR = "ss-govern-collector-0"
 
 @pytest.fixture
 def pods(tmp_path: Path) -> Iterator[Pods]:
-    shared = tmp_path / "shared"
-    command = [sys.executable, "-m", "ssgovern.cli.main", "access", "init", "--cluster"]
-    subprocess.run([*command, "--write", str(shared)], check=True, stdout=subprocess.DEVNULL)
+    done = run_forked("cluster", "init", f"--kubernetes={NAMESPACE}", cwd=tmp_path)
+    assert done.returncode == 0, done.stderr
+    secrets = generated_secrets(tmp_path / "cluster/kubernetes")
     hosts = Hosts(5)
     try:
         if reason := hosts.build():
             pytest.skip(f"may not make a network: {reason}")
-        made = Pods(
-            tmp_path, hosts, manifests(), [*POD, COLLECTOR], {"ss-govern": files_in(shared)}
-        )
+        made = Pods(tmp_path, hosts, manifests(), [*POD, COLLECTOR], secrets)
         yield made
         made.kill()
     finally:

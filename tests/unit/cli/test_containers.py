@@ -19,17 +19,19 @@ from typing import Any
 import click
 import pytest
 import yaml
-from support.pods import documented, manifests
+from support.pods import MANIFESTS, documented, manifests, plain_manifest
 
 import ssgovern
 from ssgovern.capabilities.telemetry.child import is_wanted
 from ssgovern.cli.admin.pod_secret import PodSecret
 from ssgovern.cli.app import LazyGroup, app
 from ssgovern.cli.options import Target
+from ssgovern.errors import ConfigError
 from ssgovern.runtime.container import cores_max, describe_probe, memory_bytes_max
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.enrolment import founder_id, with_id
+from ssgovern.server.node.tls.requirement import credential_hosts, require_tls
 
 ROOT = Path(__file__).parents[3]
 DOCKERFILE = ROOT / "Dockerfile"
@@ -132,6 +134,13 @@ def test_the_image_runs_a_reachable_node_as_non_root() -> None:
     assert set(map(int, found["EXPOSE"].split())) == ports_of(config)
     assert config.data_dir == found["VOLUME"] == found["WORKDIR"]
     assert found["USER"] == "10001:10001"
+
+
+def test_the_image_does_not_trust_the_network_by_itself() -> None:
+    """Only the operator knows where its ports are published."""
+    config = configured({}, None)
+    with pytest.raises(ConfigError, match="SS_GOVERN_LISTEN_TRUSTED_NETWORK=true"):
+        require_tls(config, credential_hosts(config))
 
 
 def test_the_image_has_curl_for_health_checks() -> None:
@@ -264,6 +273,14 @@ def test_a_single_node_writes_backups_to_its_second_volume(file: Path) -> None:
     assert f"backups:{configured(service, None).backup.dir}" in service["volumes"]
 
 
+@pytest.mark.parametrize("file", [NACOS, ONE], ids=lambda file: file.stem)
+def test_a_single_node_without_tls_is_published_on_loopback(file: Path) -> None:
+    """That makes its statement about the network true."""
+    (service,) = services(file).values()
+    assert configured(service, None).listen.trusted_network
+    assert all(port.startswith("127.0.0.1:") for port in service["ports"])
+
+
 def test_the_nodes_of_compose_are_its_candidates(shared: Path) -> None:
     """Each Compose node has the address given in the candidate list."""
     configs = [configured(s, shared) for n, s in services(THREE).items() if n.startswith("node")]
@@ -302,6 +319,26 @@ def test_the_manifests_agree_with_each_other() -> None:
     for probe in ("livenessProbe", "readinessProbe"):
         assert container[probe]["httpGet"]["port"] == "http"
     assert container["image"] == f"ss-govern:{ssgovern.__version__}"
+
+
+@pytest.mark.parametrize("name", ["ss-govern", "ss-govern-collector"])
+@pytest.mark.parametrize(
+    ("variant", "choice"),
+    [("tls", "SS_GOVERN_TLS_CERT"), ("trusted-network", "SS_GOVERN_LISTEN_TRUSTED_NETWORK")],
+)
+def test_a_manifest_makes_one_choice(variant: str, choice: str, name: str) -> None:
+    """It ships no key, and gives only the nodes the admin's token."""
+    found = manifests(plain_manifest(variant))
+    pod = found["StatefulSet", name]["spec"]["template"]["spec"]
+    variables = {variable["name"] for variable in pod["containers"][0]["env"]}
+    assert variables & {"SS_GOVERN_TLS_CERT", "SS_GOVERN_LISTEN_TRUSTED_NETWORK"} == {choice}
+    assert ("admin.token" in str(pod)) == (name == "ss-govern")
+    assert "Secret" not in {kind for kind, _ in found}
+
+
+def test_the_upgrade_of_0_9_applies_no_manifest() -> None:
+    """`kubectl apply -f deploy/kubernetes/` must neither turn TLS on nor waive it."""
+    assert all(path.is_dir() for path in MANIFESTS.iterdir())
 
 
 def test_the_chart_has_the_package_s_version() -> None:

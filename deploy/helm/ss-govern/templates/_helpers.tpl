@@ -15,6 +15,11 @@
 {{ if .Values.ipv6 }}::{{ else }}0.0.0.0{{ end }}
 {{- end }}
 
+{{/* Not empty if the operator allows credentials to cross the network without TLS. */}}
+{{- define "ss-govern.isNetworkTrusted" -}}
+{{ if (.Values.settings.listen).trusted_network | toString | eq "true" }}true{{ end }}
+{{- end }}
+
 {{/* A pod's labels and annotations. Takes its name, its values, and further annotations. */}}
 {{- define "ss-govern.podMetadata" -}}
 {{- $own := index . 2 -}}

@@ -5,6 +5,9 @@
 {{- if eq (dig "client_auth" "" (.Values.settings.tls | default dict)) "required" }}
 {{- fail "the kubelet's probes have no certificate: set settings.tls.client_auth to optional" }}
 {{- end }}
+{{- if not (or .Values.tls.existingSecret (include "ss-govern.isNetworkTrusted" .)) }}
+{{- fail "passwords, tokens and secrets would cross the network unencrypted. For TLS, install with the values.yaml from `ss-govern cluster init --kubernetes`, or set tls.existingSecret; a running cluster must stop for that. If no stranger can read the pods' traffic, as in a service mesh, set settings.listen.trusted_network=true instead" }}
+{{- end }}
 {{- range $section, $keys := .Values.settings }}
 {{- if and (kindIs "map" $keys) $keys.port }}
 {{- if has $section (list "listen" "http") }}

@@ -45,6 +45,9 @@ spec:
           {{- include "ss-govern.container" (list . $own true) | nindent 10 }}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            {{- if include "ss-govern.isNetworkTrusted" . }}
+            - {name: SS_GOVERN_LISTEN_TRUSTED_NETWORK, value: "true"}
+            {{- end }}
             {{- with include "ss-govern.settings" (dict "telemetry" $own.settings) | trim }}{{ nindent 12 . }}{{ end }}
           ports:
             - {name: grpc-otlp, containerPort: 4317}
@@ -70,8 +73,8 @@ spec:
             defaultMode: 288
             sources:
               - secret:
-                  name: {{ $own.tokenSecret | default .Values.existingSecret | quote }}
-                  items: [{key: {{ empty $own.tokenSecret | ternary "admin.token" "token" }}, path: token}]
+                  name: {{ required "set collector.tokenSecret: a Secret whose key `token` has the role telemetry-collector. `ss-govern cluster init --kubernetes` writes one, and docs/en/operate/kubernetes.md shows how to create it for a running cluster" $own.tokenSecret | quote }}
+                  items: [{key: token, path: token}]
               - secret:
                   name: {{ quote .Values.existingSecret }}
                   optional: true

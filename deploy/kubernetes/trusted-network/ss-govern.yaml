@@ -177,6 +177,7 @@ spec:
               value: ss-govern-0.ss-govern-nodes.$(POD_NAMESPACE).svc:7420,ss-govern-1.ss-govern-nodes.$(POD_NAMESPACE).svc:7420,ss-govern-2.ss-govern-nodes.$(POD_NAMESPACE).svc:7420
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - {name: SS_GOVERN_LISTEN_TRUSTED_NETWORK, value: "true"}
           ports:
             - {name: grpc-otlp, containerPort: 4317}
             - {name: http-otlp, containerPort: 4318}
@@ -193,8 +194,8 @@ spec:
             defaultMode: 288
             sources:
               - secret:
-                  name: "ss-govern"
-                  items: [{key: admin.token, path: token}]
+                  name: "ss-govern-collector"
+                  items: [{key: token, path: token}]
               - secret:
                   name: "ss-govern"
                   optional: true
@@ -213,7 +214,7 @@ metadata:
   name: ss-govern
   labels: {app.kubernetes.io/name: ss-govern}
   # Shows the next `helm upgrade` whether it would restart the pods.
-  annotations: {checksum/pod: "4859959c38c80b19d105ef8cbe2fa72bd076b2cca32ff6deb2fcd365c4d597a2"}
+  annotations: {checksum/pod: "ff6c9b8470d9f0e0a4244daaaec1cdfd7a6d329d96a10f3512145c33994ed6d4"}
 spec:
   serviceName: ss-govern-nodes
   # No `replicas`: `kubectl apply` would reset the count, and delete pods that are still members.
@@ -291,6 +292,8 @@ spec:
             - {name: SS_GOVERN_CLUSTER_PEERS, value: $(SS_GOVERN_SERVER)}
             # Only for `kubectl exec`.
             - {name: SS_GOVERN_TOKEN_FILE, value: /etc/ss-govern/admin.token}
+            - name: SS_GOVERN_LISTEN_TRUSTED_NETWORK
+              value: "true"
           ports:
             - {name: http, containerPort: 7421, protocol: TCP}
             - {name: native, containerPort: 7420, protocol: TCP}
