@@ -279,7 +279,13 @@ async def our_collector(
 
     It shares the load's core at a low priority, so it never competes with the nodes.
     """
-    argv = ["nice", "-n10", "env", f"SS_GOVERN_TOKEN={installation.admin_token}"]
+    argv = ["nice", "-n10", "env"]
+    if installation.admin_token:
+        made = await installation.command(
+            "access", "tokens", "create", "--role=telemetry-collector"
+        )
+        made.check_returncode()
+        argv.append(f"SS_GOVERN_TOKEN={made.stdout.strip()}")
     if release:
         argv.append(f"PYTHONPATH={installed_release(release)}")
     argv += [*COMMAND, "telemetry", f"--server={installation.addresses('listen')}", "--dir=data"]

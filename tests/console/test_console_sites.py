@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -15,6 +16,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 from support.forked import ForkedCommand, run_forked
 from support.processes import NodeProcess
+from support.roles import token_with
 from support.telemetry import CollectorProcess
 from support.waiting import wait_until
 from test_console_log_in import READER, Guarded, enter
@@ -126,7 +128,8 @@ def test_a_stale_site_raises_an_alarm_until_it_is_forgotten(linked: Linked, tmp_
             return [(each["service"], each["change"]) for each in answer.get("events", ())]
 
         http.post("namespaces/default/rules/default", json={"content": RULE}).raise_for_status()
-        collector.start(SS_GOVERN_TOKEN=west.token)
+        admin = {**os.environ, "SS_GOVERN_SERVER": west.node.address, "SS_GOVERN_TOKEN": west.token}
+        collector.start(SS_GOVERN_TOKEN=token_with(admin, "telemetry-collector"))
         try:
             wait_until(lambda: history() == [("site-north", "firing")], history, seconds=120)
         finally:

@@ -15,6 +15,7 @@ from support.certificates import Papers
 from support.clusters import Cluster
 from support.ports import free_port
 from support.proxies import Command
+from support.roles import token_with
 
 import ssgovern
 from ssgovern.cli.exits import EXIT_UNREACHABLE
@@ -69,10 +70,13 @@ class Stage:
 
     def start_the_rest(self) -> None:
         """Start the collector and the gateway, once the cluster serves."""
+        token_file = self.root / "collector.token"
+        token_file.write_text(token_with(self.env, "telemetry-collector"))
         self.collector = self._start(
             *("telemetry", "--dir", self.root / "telemetry", "--disk-bytes", TELEMETRY_BYTES),
             *("--http-port", self.otlp_port, "--grpc-port", free_port(), "--free-bytes", 0),
             *("--records-hours", 1, "--tls-cert", self.papers.cert, "--tls-key", self.papers.key),
+            *("--token-file", token_file),
         )
         self.gateway = self._start("gateway", "--port", self.gateway_port).says("process")
 

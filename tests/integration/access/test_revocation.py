@@ -223,10 +223,10 @@ def telemetry(site: GuardedPorts, own: str, sender: str) -> Iterator[None]:
         assert (send(), stream.done(), is_connected(otlp)) == (200, False, True)
         assert is_listed(site, web)
         yield
-        assert is_listed(site, web) == (own == site.admin)
+        assert is_listed(site, web) == (sender != site.admin)
         assert stream.exception(60)
         wait_until(lambda: not is_connected(otlp))
-        assert send() == (401 if own == site.admin else 503)
+        assert send() == (503 if sender == site.admin else 401)
 
 
 def is_connected(port: int) -> bool:
@@ -243,6 +243,7 @@ def is_listed(site: GuardedPorts, port: int) -> bool:
     return port in asyncio.run(ports())
 
 
+COLLECTOR = "telemetry-collector"
 CASES: dict[str, Case] = {
     "sdk": sdk,
     "gateway": gateway,
@@ -266,7 +267,7 @@ CASES: dict[str, Case] = {
     "spring config without items": partial(spring_config, {}),
     "eureka": eureka,
     "zookeeper": zookeeper,
-    "sender": lambda site, token: telemetry(site, site.admin, token),
+    "sender": lambda site, token: telemetry(site, token_with(site.env, COLLECTOR), token),
     "collector": lambda site, token: telemetry(site, token, site.admin),
 }
 
@@ -276,7 +277,7 @@ CASES: dict[str, Case] = {
 )
 def test_a_revoked_token_ends_its_connection(site: GuardedPorts, name: str) -> None:
     """The client does nothing, and its connection, long poll or stream still ends."""
-    token = token_with(site.env, "admin")
+    token = token_with(site.env, COLLECTOR if name == "collector" else "admin")
     with contextmanager(CASES[name])(site, token):
         began_s = time.monotonic()
         site.run(f"access tokens revoke {token} --yes")

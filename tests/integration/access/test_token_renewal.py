@@ -72,7 +72,7 @@ def test_a_collector_stays_listed_when_its_old_token_is_revoked(
     site: GuardedPorts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Regression: its registration named the old token until the next regular admission."""
-    old, new = (token_with(site.env, "admin") for _ in range(2))
+    old, new = (token_with(site.env, "telemetry-collector") for _ in range(2))
     (file := tmp_path / "token").write_text(old)
     monkeypatch.setenv("SS_GOVERN_TOKEN_FILE", str(file))
     monkeypatch.setattr(limits, "TELEMETRY_RIGHTS_MS", 600_000)
@@ -102,7 +102,8 @@ def test_a_collector_stays_listed_when_its_old_token_is_revoked(
 def test_the_manuals_renewal_moves_every_program_and_loses_no_count(site: GuardedPorts) -> None:
     """Regression: programs kept the old token until it was refused, and reporters lost counts."""
     file, template = site.path / "cart.token", site.path / "list.j2"
-    file.write_text(old := token_with(site.env, "admin"))
+    rights = "* */* read,register,write,config-read,telemetry-collect"
+    file.write_text(old := token_with(site.env, "programs", rights))
     template.write_text("nothing")
     web, port, cart = free_port(), free_port(), free_port()
     site.apply("{kind: entry, service: gateway, rules: [{forward: cart}]}", options="")
@@ -131,7 +132,7 @@ def test_the_manuals_renewal_moves_every_program_and_loses_no_count(site: Guarde
             wait_until(lambda before=before: sessions_of(site, old) > before, started.said)
         wait_until(lambda: get(port, "/")[0] == 200)
         replace, revoke = (
-            text.replace("service.default.default.cart", "admin")
+            text.replace("service.default.default.cart", "programs")
             for _, text in blocks("en/operate/access-control.md")
             if "$old" in text or text.startswith("old=")
         )

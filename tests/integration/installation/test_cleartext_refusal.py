@@ -1,4 +1,4 @@
-"""Each command that opens a port refuses to let credentials cross a network unencrypted."""
+"""Nodes and collectors refuse to start if they would expose credentials."""
 
 from __future__ import annotations
 
@@ -47,6 +47,21 @@ def test_a_joining_node_keeps_the_statement(tmp_path: Path) -> None:
     assert run_forked(*words, cwd=tmp_path, env=env).returncode == 0
     checked = run_forked("server", "--check", cwd=tmp_path, env=env)
     assert checked.returncode == 0, checked.stderr
+
+
+def test_a_collector_with_an_admins_token_does_not_start(tmp_path: Path) -> None:
+    """It exits, and names the command that creates its own token."""
+    data = tmp_path / "data"
+    admin = json.loads(run_forked("access", "init", f"-d{data}", "--json").stdout)["token"]
+    node = NodeProcess(data)
+    env = {**os.environ, "SS_GOVERN_SERVER": node.address, "SS_GOVERN_TOKEN": admin}
+    node.start()
+    try:
+        done = run_forked("telemetry", "--http-port=0", "--grpc-port=0", env=env, cwd=tmp_path)
+    finally:
+        node.kill()
+    assert done.returncode
+    assert "tokens create --role telemetry-collector" in done.stderr
 
 
 @pytest.mark.parametrize("has_tls", [False, True])

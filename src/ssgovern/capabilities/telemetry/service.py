@@ -32,7 +32,7 @@ from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.runtime import Runtime
 from ssgovern.sdk.telemetry.collectors import COLLECTORS
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.server.service.access import Access, Principal
+from ssgovern.server.service.access import INTERNAL, Access, Principal
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.transport.tls import Trust
 from ssgovern.wire.codec import key_to_wire
@@ -114,6 +114,12 @@ class TelemetryService:
         """
         if self.has_left(node := node_of(request.id)):
             raise PermissionDeniedError(f"node {node} has left the cluster: stop its collector")
+        is_node = caller is not None and caller.credential == INTERNAL
+        if self.access.enforced and self.access.is_admin(caller) and not is_node:
+            raise PermissionDeniedError(
+                "a collector must not hold an admin's token: give it one from `ss-govern access"
+                " tokens create --role telemetry-collector`"
+            )
         holder = caller.credential.partition(":")[2] if caller else ""
         return pb.AdmitCollectorResponse(
             is_access_controlled=self.access.enforced,
