@@ -203,7 +203,7 @@ def test_a_failed_start_says_why_and_an_early_stop_works(docker: Terminal) -> No
     """Regression: a bind mount of root gave a traceback, and SIGTERM was lost during the start."""
     stopped = docker.run(f"{ONE} up -d; {ONE} stop; docker wait {PROJECT}-node-1")
     assert stopped.split()[-1] in ("0", "143")
-    for words in ("server", "access init -d /var/lib/ss-govern", "gateway"):
+    for words in ("server --trusted-network", "access init -d /var/lib/ss-govern", "gateway"):
         of_root = "--network none --tmpfs /var/lib/ss-govern:uid=0,mode=755"
         code, output = docker.attempt(f"docker run --rm {of_root} ss-govern {words}")
         assert (code, "chown -R 10001:10001 /var/lib/ss-govern" in output) == (2, True), output
