@@ -90,6 +90,7 @@ def test_the_chart_of_0_5_upgrades_with_its_secret(pods: Pods, tmp_path: Path) -
     pods.manifests["StatefulSet", "ss-govern"] = old
     restart_in_turn(pods, NODES[0])
     render(pods)
+    admin(pods, "ss-govern access tokens create --role admin")
     token = admin(pods, "ss-govern access tokens create --role telemetry-collector")
     pods.secrets["collector"] = {"token": token.encode()}
     start(pods, COLLECTOR)
