@@ -281,10 +281,10 @@ async def our_collector(
     """
     argv = ["nice", "-n10", "env"]
     if installation.admin_token:
-        made = await installation.command(
-            "access", "tokens", "create", "--role=telemetry-collector"
-        )
-        made.check_returncode()
+        # A cluster that has only its first token must store an admin's before any other.
+        for role in ("admin", "telemetry-collector"):
+            made = await installation.command("access", "tokens", "create", "--role", role)
+            made.check_returncode()
         argv.append(f"SS_GOVERN_TOKEN={made.stdout.strip()}")
     if release:
         argv.append(f"PYTHONPATH={installed_release(release)}")

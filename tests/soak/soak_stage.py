@@ -70,6 +70,8 @@ class Stage:
 
     def start_the_rest(self) -> None:
         """Start the collector and the gateway, once the cluster serves."""
+        # A cluster that has only its first token must store an admin's before any other.
+        token_with(self.env, "admin")
         token_file = self.root / "collector.token"
         token_file.write_text(token_with(self.env, "telemetry-collector"))
         self.collector = self._start(
