@@ -86,6 +86,8 @@ _COMMANDS: dict[str, native_pb2.AccessRequest] = {
     "remove-user": native_pb2.AccessRequest(remove_user="ann"),
     "token": native_pb2.AccessRequest(token=TOKEN),
     "revoke-token": native_pb2.AccessRequest(revoke_token="t300"),
+    "log-out": native_pb2.AccessRequest(log_out=True),
+    "login-token": native_pb2.AccessRequest(token=TOKEN, if_password_hash="$argon2id$"),
     "role": native_pb2.AccessRequest(role=ROLE),
     "remove-role": native_pb2.AccessRequest(remove_role="shop"),
     "for-backup": native_pb2.AccessRequest(question=native_pb2.AccessQuestion(for_backup=True)),
@@ -169,6 +171,9 @@ OTHER_RESPONSES: dict[str, tuple[MessageType, Message]] = {
 METADATA: dict[str, Message] = {
     "metadata-record-access": metadata_pb2.MetadataRecord(
         reason="said by an operator", access_changed=STATE
+    ),
+    "metadata-record-ended-logins": metadata_pb2.MetadataRecord(
+        access_changed={"users": [{"name": "ann", "created_at_ms": 300, "logins_ended_at_ms": 301}]}
     ),
     "metadata-snapshot-access": metadata_pb2.MetadataSnapshot(index=300, access=STATE),
 }

@@ -13,7 +13,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18ssgovern/v1/access.proto\x12\x0bssgovern.v1\"\xcf\x01\n\rAccessChanged\x12&\n\x05users\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.AccessUser\x12(\n\x06tokens\x18\x02 \x03(\x0b\x32\x18.ssgovern.v1.AccessToken\x12&\n\x05roles\x18\x03 \x03(\x0b\x32\x17.ssgovern.v1.AccessRole\x12\x15\n\rremoved_users\x18\x04 \x03(\t\x12\x16\n\x0eremoved_tokens\x18\x05 \x03(\t\x12\x15\n\rremoved_roles\x18\x06 \x03(\t\"q\n\nAccessUser\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rpassword_hash\x18\x02 \x01(\t\x12\r\n\x05roles\x18\x03 \x03(\t\x12\x10\n\x08\x64isabled\x18\x04 \x01(\x08\x12\x0b\n\x03sso\x18\x05 \x01(\x08\x12\x10\n\x08imported\x18\x06 \x01(\x08\"\x92\x01\n\x0b\x41\x63\x63\x65ssToken\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04hash\x18\x02 \x01(\x0c\x12\r\n\x05owner\x18\x03 \x01(\t\x12\r\n\x05roles\x18\x04 \x03(\t\x12\x0c\n\x04note\x18\x05 \x01(\t\x12\x15\n\rcreated_at_ms\x18\x06 \x01(\x04\x12\x15\n\rexpires_at_ms\x18\x07 \x01(\x04\x12\x0f\n\x07revoked\x18\x08 \x01(\x08\"D\n\nAccessRole\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\x06grants\x18\x02 \x03(\x0b\x32\x18.ssgovern.v1.AccessGrant\"B\n\x0b\x41\x63\x63\x65ssGrant\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0f\n\x07service\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x63tions\x18\x03 \x03(\tb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x18ssgovern/v1/access.proto\x12\x0bssgovern.v1\"\xcf\x01\n\rAccessChanged\x12&\n\x05users\x18\x01 \x03(\x0b\x32\x17.ssgovern.v1.AccessUser\x12(\n\x06tokens\x18\x02 \x03(\x0b\x32\x18.ssgovern.v1.AccessToken\x12&\n\x05roles\x18\x03 \x03(\x0b\x32\x17.ssgovern.v1.AccessRole\x12\x15\n\rremoved_users\x18\x04 \x03(\t\x12\x16\n\x0eremoved_tokens\x18\x05 \x03(\t\x12\x15\n\rremoved_roles\x18\x06 \x03(\t\"\xa4\x01\n\nAccessUser\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x15\n\rpassword_hash\x18\x02 \x01(\t\x12\r\n\x05roles\x18\x03 \x03(\t\x12\x10\n\x08\x64isabled\x18\x04 \x01(\x08\x12\x0b\n\x03sso\x18\x05 \x01(\x08\x12\x10\n\x08imported\x18\x06 \x01(\x08\x12\x15\n\rcreated_at_ms\x18\x07 \x01(\x04\x12\x1a\n\x12logins_ended_at_ms\x18\x08 \x01(\x04\"\x92\x01\n\x0b\x41\x63\x63\x65ssToken\x12\n\n\x02id\x18\x01 \x01(\t\x12\x0c\n\x04hash\x18\x02 \x01(\x0c\x12\r\n\x05owner\x18\x03 \x01(\t\x12\r\n\x05roles\x18\x04 \x03(\t\x12\x0c\n\x04note\x18\x05 \x01(\t\x12\x15\n\rcreated_at_ms\x18\x06 \x01(\x04\x12\x15\n\rexpires_at_ms\x18\x07 \x01(\x04\x12\x0f\n\x07revoked\x18\x08 \x01(\x08\"D\n\nAccessRole\x12\x0c\n\x04name\x18\x01 \x01(\t\x12(\n\x06grants\x18\x02 \x03(\x0b\x32\x18.ssgovern.v1.AccessGrant\"B\n\x0b\x41\x63\x63\x65ssGrant\x12\x11\n\tnamespace\x18\x01 \x01(\t\x12\x0f\n\x07service\x18\x02 \x01(\t\x12\x0f\n\x07\x61\x63tions\x18\x03 \x03(\tb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -22,12 +22,12 @@ if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_ACCESSCHANGED']._serialized_start=42
   _globals['_ACCESSCHANGED']._serialized_end=249
-  _globals['_ACCESSUSER']._serialized_start=251
-  _globals['_ACCESSUSER']._serialized_end=364
-  _globals['_ACCESSTOKEN']._serialized_start=367
-  _globals['_ACCESSTOKEN']._serialized_end=513
-  _globals['_ACCESSROLE']._serialized_start=515
-  _globals['_ACCESSROLE']._serialized_end=583
-  _globals['_ACCESSGRANT']._serialized_start=585
-  _globals['_ACCESSGRANT']._serialized_end=651
+  _globals['_ACCESSUSER']._serialized_start=252
+  _globals['_ACCESSUSER']._serialized_end=416
+  _globals['_ACCESSTOKEN']._serialized_start=419
+  _globals['_ACCESSTOKEN']._serialized_end=565
+  _globals['_ACCESSROLE']._serialized_start=567
+  _globals['_ACCESSROLE']._serialized_end=635
+  _globals['_ACCESSGRANT']._serialized_start=637
+  _globals['_ACCESSGRANT']._serialized_end=703
 # @@protoc_insertion_point(module_scope)

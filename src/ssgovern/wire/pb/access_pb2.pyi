@@ -23,20 +23,24 @@ class AccessChanged(_message.Message):
     def __init__(self, users: _Optional[_Iterable[_Union[AccessUser, _Mapping]]] = ..., tokens: _Optional[_Iterable[_Union[AccessToken, _Mapping]]] = ..., roles: _Optional[_Iterable[_Union[AccessRole, _Mapping]]] = ..., removed_users: _Optional[_Iterable[str]] = ..., removed_tokens: _Optional[_Iterable[str]] = ..., removed_roles: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AccessUser(_message.Message):
-    __slots__ = ("name", "password_hash", "roles", "disabled", "sso", "imported")
+    __slots__ = ("name", "password_hash", "roles", "disabled", "sso", "imported", "created_at_ms", "logins_ended_at_ms")
     NAME_FIELD_NUMBER: _ClassVar[int]
     PASSWORD_HASH_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
     DISABLED_FIELD_NUMBER: _ClassVar[int]
     SSO_FIELD_NUMBER: _ClassVar[int]
     IMPORTED_FIELD_NUMBER: _ClassVar[int]
+    CREATED_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    LOGINS_ENDED_AT_MS_FIELD_NUMBER: _ClassVar[int]
     name: str
     password_hash: str
     roles: _containers.RepeatedScalarFieldContainer[str]
     disabled: bool
     sso: bool
     imported: bool
-    def __init__(self, name: _Optional[str] = ..., password_hash: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., disabled: _Optional[bool] = ..., sso: _Optional[bool] = ..., imported: _Optional[bool] = ...) -> None: ...
+    created_at_ms: int
+    logins_ended_at_ms: int
+    def __init__(self, name: _Optional[str] = ..., password_hash: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., disabled: _Optional[bool] = ..., sso: _Optional[bool] = ..., imported: _Optional[bool] = ..., created_at_ms: _Optional[int] = ..., logins_ended_at_ms: _Optional[int] = ...) -> None: ...
 
 class AccessToken(_message.Message):
     __slots__ = ("id", "hash", "owner", "roles", "note", "created_at_ms", "expires_at_ms", "revoked")

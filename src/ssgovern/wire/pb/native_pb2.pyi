@@ -981,7 +981,7 @@ class ClusterCommandResponse(_message.Message):
     def __init__(self, sentence: _Optional[str] = ...) -> None: ...
 
 class AccessRequest(_message.Message):
-    __slots__ = ("question", "user", "remove_user", "token", "revoke_token", "role", "remove_role", "time_ms", "audited")
+    __slots__ = ("question", "user", "remove_user", "token", "revoke_token", "role", "remove_role", "log_out", "time_ms", "audited", "if_password_hash")
     QUESTION_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     REMOVE_USER_FIELD_NUMBER: _ClassVar[int]
@@ -989,8 +989,10 @@ class AccessRequest(_message.Message):
     REVOKE_TOKEN_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
     REMOVE_ROLE_FIELD_NUMBER: _ClassVar[int]
+    LOG_OUT_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     AUDITED_FIELD_NUMBER: _ClassVar[int]
+    IF_PASSWORD_HASH_FIELD_NUMBER: _ClassVar[int]
     question: AccessQuestion
     user: AccessUserChange
     remove_user: str
@@ -998,9 +1000,11 @@ class AccessRequest(_message.Message):
     revoke_token: str
     role: _access_pb2.AccessRole
     remove_role: str
+    log_out: bool
     time_ms: int
     audited: bool
-    def __init__(self, question: _Optional[_Union[AccessQuestion, _Mapping]] = ..., user: _Optional[_Union[AccessUserChange, _Mapping]] = ..., remove_user: _Optional[str] = ..., token: _Optional[_Union[_access_pb2.AccessToken, _Mapping]] = ..., revoke_token: _Optional[str] = ..., role: _Optional[_Union[_access_pb2.AccessRole, _Mapping]] = ..., remove_role: _Optional[str] = ..., time_ms: _Optional[int] = ..., audited: _Optional[bool] = ...) -> None: ...
+    if_password_hash: str
+    def __init__(self, question: _Optional[_Union[AccessQuestion, _Mapping]] = ..., user: _Optional[_Union[AccessUserChange, _Mapping]] = ..., remove_user: _Optional[str] = ..., token: _Optional[_Union[_access_pb2.AccessToken, _Mapping]] = ..., revoke_token: _Optional[str] = ..., role: _Optional[_Union[_access_pb2.AccessRole, _Mapping]] = ..., remove_role: _Optional[str] = ..., log_out: _Optional[bool] = ..., time_ms: _Optional[int] = ..., audited: _Optional[bool] = ..., if_password_hash: _Optional[str] = ...) -> None: ...
 
 class AccessQuestion(_message.Message):
     __slots__ = ("for_backup", "uses", "secrets", "notes_of")
