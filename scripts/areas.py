@@ -36,7 +36,7 @@ AREAS = {
     "|victorialogs|notices|system_changes",
     "console": "console",
     "http": "http|test_proxy.py|sign_on",
-    "access": "access|rights|teams|tls|secret|tickets|sign_on|password",
+    "access": "access|rights|teams|tls|secret|tickets|sign_on|password|logins_end",
     "client": "client|unit/(transport|wire|runtime)|conformance|frames",
     "cli": "cli[/.]|command|demo|programs_page",
     "node": "unit/(server/node|server/api|compiled)|processes|faults",

@@ -87,6 +87,14 @@ async def fill(token: str | None) -> None:
         await checked.report_check(CheckState.WARNING, "slow")
 
 
+async def end_logins(token: str) -> None:
+    """Leave a user whose logins have ended."""
+    async with ssgovern.connect(f"127.0.0.1:{PORTS[0]}", token=token, timeout=60.0) as admin:
+        administration = AccessAdministration(admin)
+        await administration.set_user("ann", create=True, password="the first password")
+        await administration.set_user("ann", password="the second password")
+
+
 async def propose(token: str) -> None:
     """Leave a refused, an approved and an open proposal of one item."""
     connect = partial(ssgovern.connect, f"127.0.0.1:{PORTS[0]}", namespace="prod", timeout=60.0)
@@ -173,6 +181,7 @@ def keep(target: Path, nodes: int) -> None:
             asyncio.run(fill(token))
             if token:
                 asyncio.run(propose(token))
+                asyncio.run(end_logins(token))
             fill_over_http(token)
             # Replicas apply the last entries a moment later.
             time.sleep(2.0)

@@ -266,3 +266,34 @@ def test_a_local_admin_gets_in_while_the_provider_is_down(company: Company, new_
     company.start_provider()
     page = company.enter(new_page(), "u6", preferred_username="fay", groups=["ops"])
     expect(page.get_by_role("button", name="Log out")).to_be_visible()
+
+
+def _signed_on(company: Company, path: str) -> tuple[httpx.Response, dict[str, str]]:
+    """Sign on as `eve` without a browser; return the last page and the console's cookies."""
+    company.people["u9"] = {"preferred_username": "eve", "groups": ["ops"]}
+    (company.root / "people.json").write_text(json.dumps(company.people))
+    with httpx.Client(trust_env=False, follow_redirects=True, timeout=60) as web:
+        page = web.get(company.console + path)
+        page = web.post(page.url, data={"prompt": "login", "login": "u9", "password": "any"})
+        page = web.post(page.url, data={"prompt": "consent"})
+        return page, {"cookie": f"ssgovern-session={web.cookies.get('ssgovern-session')}"}
+
+
+@pytest.mark.parametrize("commands", [("set eve --disable", "set eve --enable"), ("remove eve",)])
+def test_a_new_sign_on_revives_no_login(company: Company, commands: tuple[str, ...]) -> None:
+    """A person who returns has the same name and subject, and yet none of the earlier logins."""
+
+    def log_in() -> list[dict[str, str]]:
+        page = _signed_on(company, f"/login/sso?command=0-{'0' * 32}")[0]
+        token = page.text.partition('readonly value="')[2].partition('"')[0]
+        return [_signed_on(company, "/login/sso")[1], {"authorization": f"Bearer {token}"}]
+
+    def statuses(logins: list[dict[str, str]]) -> list[int]:
+        url = f"{company.console}/api/v1/namespaces/default/services"
+        return [httpx.get(url, headers=login, trust_env=False).status_code for login in logins]
+
+    earlier = log_in()
+    assert statuses(earlier) == [200, 200]
+    for command in commands:
+        company.admin("access", "users", *command.split())
+    assert statuses([*earlier, *log_in()]) == [401, 401, 200, 200]

@@ -55,7 +55,7 @@ _OPERATOR_COMMANDS = {
     ),
     "access": ("ssgovern.cli.admin.access:access", "Manage users, tokens and roles."),
     "login": ("ssgovern.cli.admin.login:login", "Log in, and save a token for later commands."),
-    "logout": ("ssgovern.cli.admin.login:logout", "Delete the token that `login` has saved."),
+    "logout": ("ssgovern.cli.admin.login:logout", "End the login that `login` has saved."),
     "cluster": ("ssgovern.cli.cluster.command:cluster", "Set up, inspect and change a cluster."),
     "backup": ("ssgovern.cli.files.backup:backup", "Back up a node or cluster to one file."),
     "restore": ("ssgovern.cli.files.backup:restore", "Create a data directory from a backup."),

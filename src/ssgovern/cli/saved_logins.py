@@ -43,13 +43,19 @@ def save(servers: str, token: str, until_s: float) -> None:
     _write(_read() | dict.fromkeys(_addresses(servers), (token, until_s)))
 
 
-def forget(servers: str) -> bool:
-    """Delete the tokens of these addresses, from all addresses; return whether there were any."""
+def logins_to(servers: str) -> dict[str, str]:
+    """Return the tokens of these addresses, each with all the addresses for which it was saved."""
     saved = _read()
-    logins = [saved[address] for address in _addresses(servers) if address in saved]
-    if logins:
-        _write({address: login for address, login in saved.items() if login not in logins})
-    return bool(logins)
+    tokens = [saved[address][0] for address in _addresses(servers) if address in saved]
+    return {
+        token: ",".join(address for address, login in saved.items() if login[0] == token)
+        for token in tokens
+    }
+
+
+def forget(token: str) -> None:
+    """Delete a token, from all addresses."""
+    _write({address: login for address, login in _read().items() if login[0] != token})
 
 
 def _addresses(servers: str) -> list[str]:

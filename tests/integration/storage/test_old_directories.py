@@ -22,6 +22,7 @@ from support.waiting import wait_until
 import ssgovern
 from ssgovern import CheckState
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 FORMATS = Path(__file__).resolve().parents[2] / "formats"
@@ -129,6 +130,13 @@ def check_other_protocols(ports: tuple[int, int], version: str, token: str = "")
     assert format_of(version) < 5 or info["metadata"]["tier"] == "gold"
 
 
+async def check_ended_logins(registry: ssgovern.Registry) -> None:
+    async with registry:
+        users = (await AccessAdministration(registry).show()).state.users
+    [ann] = [user for user in users if user.name == "ann"]
+    assert 0 < ann.created_at_ms < ann.logins_ended_at_ms
+
+
 @pytest.mark.parametrize("version", VERSIONS)
 def test_one_node_opens_what_an_older_version_wrote(version: str, tmp_path: Path) -> None:
     """An old directory keeps its instances, operator overrides, leases and access rules."""
@@ -144,6 +152,10 @@ def test_one_node_opens_what_an_older_version_wrote(version: str, tmp_path: Path
         if format_of(version) >= 10:
             prod = ssgovern.connect(node.address, token=token, namespace="prod", timeout=60.0)
             asyncio.run(check_proposals(prod))
+        if format_of(version) >= 11:
+            asyncio.run(
+                check_ended_logins(ssgovern.connect(node.address, token=token, timeout=60.0))
+            )
     finally:
         node.kill()
 

@@ -9,6 +9,7 @@ import sys
 import threading
 import time
 import webbrowser
+from contextlib import suppress
 from dataclasses import replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import parse_qsl
@@ -22,10 +23,12 @@ from ssgovern.cli.options import Target, client_command, print_done
 from ssgovern.errors import (
     InvalidArgumentError,
     PermissionDeniedError,
+    SsGovernError,
     UnauthenticatedError,
     UnavailableError,
 )
 from ssgovern.sdk.client.connecting.tls import Tls
+from ssgovern.sdk.client.operating.access import AccessAdministration
 
 _HELP = """\b
 Examples:
@@ -74,7 +77,15 @@ async def login(
             await registry.status()
         except PermissionDeniedError:
             click.echo("Your roles do not include the right to read services.", err=True)
+    replaced = saved_logins.logins_to(target.server)
     saved_logins.save(target.server, token, until_s)
+    for earlier, servers in replaced.items():
+        # Once it is no longer saved, `logout` could not end it.
+        if earlier != token and not saved_logins.logins_to(servers).get(earlier):
+            try:
+                await _end_login(replace(target, server=servers, token=earlier))
+            except SsGovernError as error:
+                click.echo(f"warning: the earlier login may still work: {error.message}", err=True)
     if variable := saved_logins.token_variable():
         click.echo(f"Commands use {variable} instead of this login: unset it.", err=True)
     return print_done(target, f"Logged in to {target.server}; saved in {saved_logins.path()}.")
@@ -83,9 +94,32 @@ async def login(
 @click.command(epilog="\b\nExamples:\n  ss-govern logout -s registry-1.example:7420")
 @client_command
 async def logout(target: Target) -> int:
-    """Delete the token that `login` has saved for --server."""
-    was_saved = saved_logins.forget(target.server)
-    return print_done(target, f"{'Logged out of' if was_saved else 'No login to'} {target.server}.")
+    """End the login to --server on all its nodes, and delete the saved token.
+
+    If no node confirms that, the command fails and keeps the token, so that you can try again.
+    """
+    logins = saved_logins.logins_to(target.server)
+    for token, servers in logins.items():
+        try:
+            await _end_login(replace(target, server=servers, token=token))
+        except SsGovernError as error:
+            if error.fields.get("field") == "token":
+                # It is no login, such as a pasted token of a program, so a retry cannot help.
+                saved_logins.forget(token)
+                raise
+            raise UnavailableError(
+                f"the login may still work, because no node has ended it: {error.message}. Try"
+                " again, or ask an admin to revoke it with `ss-govern access tokens revoke`"
+            ) from error
+        saved_logins.forget(token)
+    return print_done(target, f"{'Logged out of' if logins else 'No login to'} {target.server}.")
+
+
+async def _end_login(target: Target) -> None:
+    # The node may close the connection before it answers, and then rejects the repeated request.
+    with suppress(UnauthenticatedError):
+        async with connected(target) as registry:
+            await AccessAdministration(registry).log_out()
 
 
 async def _with_password(url: str, user: str, password: str, target: Target) -> str:

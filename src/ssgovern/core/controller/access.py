@@ -3,8 +3,9 @@
 Pure: a command comes in and a change comes out. The caller supplies random ids, hashes and the
 time. Passwords and tokens are stored only as hashes.
 
-Invariant: once access control is set up, at least one admin remains (`check_governed`), so no
-change can lock everyone out.
+Invariants: once access control is set up, at least one admin remains (`check_governed`), so no
+change can lock everyone out. The change that replaces a password or disables a user also revokes
+that user's login tokens, and gives it a new `login_stamp`, on which all other logins depend.
 """
 
 from __future__ import annotations
@@ -77,6 +78,14 @@ class User:
     password_hash: str = field(default="", repr=False)
     roles: tuple[str, ...] = ()
     disabled: bool = False
+    created_at_ms: int = 0
+    logins_ended_at_ms: int = 0
+    """Like `created_at_ms`, this is recorded only from format 11 on."""
+
+    @property
+    def login_stamp(self) -> int:
+        """A value that changes when the logins end, and differs for a later user of this name."""
+        return self.logins_ended_at_ms or self.created_at_ms
 
     @property
     def is_imported(self) -> bool:
@@ -105,6 +114,11 @@ class Token:
     created_at_ms: int = 0
     expires_at_ms: int = 0
     revoked: bool = False
+
+    @property
+    def is_login(self) -> bool:
+        """Whether `ss-govern login` got this token. Other tokens outlast their owner's password."""
+        return self.note == LOGIN_NOTE and bool(self.owner and self.expires_at_ms)
 
     def is_over(self, now_ms: int) -> bool:
         """Whether the token is revoked or expired."""
@@ -238,6 +252,8 @@ class RemoveUser:
 @dataclass(frozen=True, slots=True)
 class AddToken:
     token: Token
+    if_password_hash: str = field(default="", repr=False)
+    """For a login, the hash that the node has verified. That node may have missed a change."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -275,7 +291,12 @@ class AccessDecision(NamedTuple):
 
 
 def decide_access(
-    state: AccessState, command: AccessCommand, now_ms: int, built_in: BuiltIn
+    state: AccessState,
+    command: AccessCommand,
+    now_ms: int,
+    built_in: BuiltIn,
+    *,
+    has_older_nodes: bool = False,
 ) -> AccessDecision:
     """Validate an access command and return the change that it would make.
 
@@ -283,6 +304,11 @@ def decide_access(
     NotFoundError or LimitExceededError if the command is rejected.
     """
     decision = _decide(state, command, now_ms, built_in)
+    if isinstance(command, SetUser) and not command.convert and decision.change is not None:
+        # An older node would drop the stamp, and so reject the tickets that depend on it.
+        (user,) = decision.change.users
+        change = _ending_logins(state, user, now_ms, may_stamp=not has_older_nodes)
+        decision = decision._replace(change=change)
     if decision.change is not None:
         if not state and not _has_admin(state.changed(decision.change)):
             raise InvalidArgumentError(
@@ -307,6 +333,7 @@ def _decide(
         case RemoveUser():
             return _remove_user(state, command.name)
         case AddToken():
+            _check_login(state, command)
             return _add_token(state, command.token, now_ms, built_in)
         case RevokeToken():
             return _revoke_token(state, command.id)
@@ -378,6 +405,36 @@ def _set_user(state: AccessState, wanted: SetUser, built_in: BuiltIn) -> AccessD
     if old_hash.startswith(SIGNED_ON) and old_hash != user.password_hash:
         sentence += " The password replaces single sign-on; to undo that, remove the user."
     return AccessDecision(AccessChange(users=(user,)), sentence)
+
+
+def _ending_logins(state: AccessState, user: User, now_ms: int, *, may_stamp: bool) -> AccessChange:
+    """Return the change that stores a user, and ends its logins if that is due."""
+    before = state.users.get(user.name)
+    if before is None:
+        return AccessChange(users=(replace(user, created_at_ms=now_ms) if may_stamp else user,))
+    # Enabling counts too, because an older controller may have done the disabling.
+    if (before.password_hash, before.disabled) == (user.password_hash, user.disabled):
+        return AccessChange(users=(user,))
+    if may_stamp:
+        user = replace(user, logins_ended_at_ms=max(now_ms, before.login_stamp + 1))
+    own = (token for token in state.tokens.values() if token.owner == user.name)
+    logins = [token for token in own if token.is_login and not token.revoked]
+    # A revoked token gets a clearer error than a removed one, but not all may fit into the entry.
+    return AccessChange(
+        users=(user,),
+        tokens=tuple(replace(token, revoked=True) for token in logins[-_PER_PART:]),
+        removed_tokens=tuple(token.id for token in logins[:-_PER_PART]),
+    )
+
+
+def _check_login(state: AccessState, command: AddToken) -> None:
+    owner = state.users.get(command.token.owner)
+    current = owner.password_hash if owner is not None and not owner.disabled else ""
+    if command.if_password_hash not in ("", current):
+        raise InvalidArgumentError(
+            f"user {command.token.owner} was changed meanwhile: log in again",
+            field="if_password_hash",
+        )
 
 
 def _convert_user(state: AccessState, name: str, built_in: BuiltIn) -> AccessDecision:
@@ -482,7 +539,7 @@ def _add_token(state: AccessState, token: Token, now_ms: int, built_in: BuiltIn)
                 limit=limits.ACCESS_TOKENS_MAX,
             )
     elif token.owner and (
-        token.note == LOGIN_NOTE or state.users[token.owner].password_hash.startswith(SIGNED_ON)
+        token.is_login or state.users[token.owner].password_hash.startswith(SIGNED_ON)
     ):
         # Every `ss-govern login` adds a token, so the old ones would bury those of programs.
         own = (old for old in state.tokens.values() if old.owner == token.owner)

@@ -77,7 +77,7 @@ def _command(request: native_pb2.AccessRequest) -> AccessCommand:
             return RemoveUser(request.remove_user)
         case "token":
             _check_count("roles", len(request.token.roles), limits.ACCESS_ROLES_EACH_MAX)
-            return AddToken(_token_from_wire(request.token))
+            return AddToken(_token_from_wire(request.token), request.if_password_hash)
         case "revoke_token":
             return RevokeToken(request.revoke_token)
         case "role":
@@ -109,12 +109,24 @@ def _check_count(what: str, count: int, most: int) -> None:
 
 def _user_to_wire(user: User) -> access_pb2.AccessUser:
     return access_pb2.AccessUser(
-        name=user.name, password_hash=user.password_hash, roles=user.roles, disabled=user.disabled
+        name=user.name,
+        password_hash=user.password_hash,
+        roles=user.roles,
+        disabled=user.disabled,
+        created_at_ms=user.created_at_ms,
+        logins_ended_at_ms=user.logins_ended_at_ms,
     )
 
 
 def _user_from_wire(message: access_pb2.AccessUser) -> User:
-    return User(message.name, message.password_hash, tuple(message.roles), message.disabled)
+    return User(
+        message.name,
+        message.password_hash,
+        tuple(message.roles),
+        message.disabled,
+        message.created_at_ms,
+        message.logins_ended_at_ms,
+    )
 
 
 def token_to_wire(token: Token) -> access_pb2.AccessToken:

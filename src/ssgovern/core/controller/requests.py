@@ -30,6 +30,7 @@ from ssgovern.core.controller.soft import SoftState
 from ssgovern.core.controller.state import AccessChanged, ClusterSettings, ClusterState, Record
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
+from ssgovern.wire.records import APPLY_VERSION_WITH_ENDED_LOGINS
 
 _SHARDS = "\0"
 """Placeholder for the shard numbers in a log line."""
@@ -143,7 +144,11 @@ def dispatch(
             return decide_candidates(state, request.nodes)
         case ChangeAccess():
             change, sentence = decide_access(
-                state.access, request.command, request.time_ms, request.built_in
+                state.access,
+                request.command,
+                request.time_ms,
+                request.built_in,
+                has_older_nodes=state.settings.apply_version < APPLY_VERSION_WITH_ENDED_LOGINS,
             )
             if change is None:
                 return Decision((), sentence)

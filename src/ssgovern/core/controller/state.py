@@ -29,6 +29,8 @@ Format 7 stores a mark that outlives its instance also if the instance has no ow
 Format 8 answers a login with a token by a ticket, and no longer by the token itself.
 Format 9 keeps an operator's overrides for a removed instance whose program registers it again.
 Format 10 keeps the proposals that were approved, refused or withdrawn.
+Format 11 records when a user was created and when its logins ended (`User.login_stamp`), and
+encrypts the earlier versions of an item that becomes secret.
 The constants beside `APPLY_VERSION` describe what later formats add.
 """
 

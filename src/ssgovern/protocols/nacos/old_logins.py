@@ -1,7 +1,8 @@
 """Accepts the tokens of the Nacos that this port replaces, and issues tokens that it accepts.
 
 Every node follows the secret item with the key, so the move starts and ends without a restart.
-Invariant: such a token stands only for an imported user who still has its password from Nacos.
+Invariant: such a token stands only for an imported user who still has its password from Nacos, and
+whose logins have not ended since it was issued.
 """
 
 from __future__ import annotations
@@ -57,7 +58,8 @@ class OldLogins:
         life_s = min(life_s, (key.expires_at_ms - now_ms) // 1000)
         if life_s < _LIFE_S_MIN:
             return None
-        return key.sign(OldClaim(user, now_ms + life_s * 1000, is_weak)), life_s
+        stamp = self._context.access.login_stamp(user)
+        return key.sign(OldClaim(user, now_ms + life_s * 1000, is_weak, stamp)), life_s
 
     def _holder_of(self, token: str) -> TicketHolder | None:
         if not is_old_token(token):
@@ -75,6 +77,14 @@ class OldLogins:
                 "this token of a Nacos server has expired, has another key, or is not of an"
                 " imported user: log in again"
             )
+        user = self._context.access.state.users[claim.user]
+        if claim.login_stamp is None:
+            # Nacos has issued it, perhaps before the import, and states only when it expires.
+            has_ended = claim.until_ms - self._key.life_s * 1000 < user.logins_ended_at_ms
+        else:
+            has_ended = claim.login_stamp != user.login_stamp
+        if has_ended:
+            raise self._context.access.refusal(f"the login of {user.name} has ended: log in again")
         return TicketHolder(claim.user, claim.has_weak_password)
 
     def _has_old_password(self, user: str) -> bool:

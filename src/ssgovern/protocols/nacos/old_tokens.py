@@ -44,6 +44,8 @@ class OldClaim(NamedTuple):
     until_ms: int
     has_weak_password: bool | None
     """Only the tokens that we issue say this. Nacos ignores it."""
+    login_stamp: int | None = None
+    """Likewise, the user's `login_stamp` at the login."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +83,7 @@ class TokenKey:
     def sign(self, claim: OldClaim) -> str:
         """Return a token. Every version of Nacos accepts HS256, whatever the key's length."""
         fields = {"sub": claim.user, "exp": claim.until_ms // 1000, "weak": claim.has_weak_password}
+        fields["login"] = claim.login_stamp
         signed = f"{_HS256}.{_base64(json.dumps(fields, separators=(',', ':')).encode())}"
         return f"{signed}.{_base64(hmac.digest(self.secret, signed.encode(), 'sha256'))}"
 
@@ -142,8 +145,13 @@ def _verified(token: str, secret: bytes) -> OldClaim | None:
         return None
     match fields:
         case {"sub": str(user), "exp": int(until_s)}:
-            is_weak = fields.get("weak")
-            return OldClaim(user, until_s * 1000, is_weak if isinstance(is_weak, bool) else None)
+            is_weak, stamp = fields.get("weak"), fields.get("login")
+            return OldClaim(
+                user,
+                until_s * 1000,
+                is_weak if isinstance(is_weak, bool) else None,
+                stamp if isinstance(stamp, int) else None,
+            )
         case _:
             return None
 

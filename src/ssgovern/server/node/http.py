@@ -83,6 +83,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
     )
     gate.set_password = node.access_commands.replace_password
     gate.issue_token = partial(node.access_commands.issue_login_token, node.access)
+    gate.revoke_token = node.access_commands.revoke_token
     if whole.sso.issuer:
         # Imported here, because its libraries add to the start of every other node.
         from ssgovern.server.node.access.sign_on import offer_sign_on

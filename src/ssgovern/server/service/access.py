@@ -2,7 +2,8 @@
 
 Works on the current users, tokens and roles (`controller.access`) and knows nothing of connections,
 headers or cookies. Each user and token has one `Principal` object, updated in place when rights
-change, so open connections are always checked against current rights.
+change, so open connections are always checked against current rights. When a user's logins end,
+its principal stays invalid for good, and the next login gets a new one.
 
 Invariants: secrets are compared in constant time; an unknown token is indistinguishable from a
 wrong secret; everything is allowed while `enforced` is false, and once true it stays true.
@@ -91,6 +92,7 @@ class Principal:
         "is_converted",
         "is_from_nacos",
         "is_plain",
+        "login",
         "name",
         "refusal",
         "roles",
@@ -122,6 +124,8 @@ class Principal:
         """Whether all its roles hold a converted user's rights, which end at `SYSTEM_NAMESPACE`."""
         self.is_plain = False
         """Whether this is the copy for plain connections (`Access.without_admin`)."""
+        self.login: tuple[str, int] | None = None
+        """For a user, the password hash and `User.login_stamp` with which it has logged in."""
         self.expires_at_ms = 0
         self.refusal = ""
         """Why the principal is no longer valid; empty while it is valid."""
@@ -230,11 +234,7 @@ class Access:
             roles = tuple(name.split(","))
             principal.is_from_nacos = any(map(is_role_of_nacos, roles))
         elif kind == "user":
-            user = self.state.users.get(name)
-            if user is None or user.disabled:
-                principal.refusal = f"user {name} is disabled" if user else f"no user {name}"
-            else:
-                roles, principal.is_from_nacos = user.roles, user.is_imported
+            roles = self._roles_of_user(principal, name)
         else:
             roles = self._roles_of_token(principal, name)
         held = list(filter(None, (role_named(self.state, each) for each in roles)))
@@ -258,6 +258,18 @@ class Access:
         }
         return before != _rights_of(principal)
 
+    def _roles_of_user(self, principal: Principal, name: str) -> tuple[str, ...]:
+        user = self.state.users.get(name)
+        if user is None or user.disabled:
+            principal.refusal = f"user {name} is disabled" if user else f"no user {name}"
+            return ()
+        login = user.password_hash.removeprefix(IMPORTED), user.login_stamp
+        if principal.login not in (None, login):
+            principal.refusal = f"the login of user {name} has ended: log in again"
+            return ()
+        principal.login, principal.is_from_nacos = login, user.is_imported
+        return user.roles
+
     def _roles_of_token(self, principal: Principal, id_: str) -> tuple[str, ...]:
         token = self.state.tokens.get(id_)
         owner = None if token is None else self.state.users.get(token.owner)
@@ -265,6 +277,7 @@ class Access:
             principal.refusal = f"token {id_} was removed"
         elif token.revoked:
             principal.refusal = f"token {id_} was revoked"
+            principal.refusal += ": run `ss-govern login` again" if token.is_login else ""
         elif token.is_over(self._wall_ms()):
             principal.refusal = f"token {id_} has expired"
         elif token.owner and (owner is None or owner.disabled):
@@ -392,6 +405,22 @@ class Access:
         """Return a user's password hash, or "" if the user is unknown, disabled or imported."""
         user = self.state.users.get(name)
         return "" if user is None or user.disabled or user.is_imported else user.password_hash
+
+    def login_stamp(self, name: str) -> int:
+        """Return `User.login_stamp`, or 0 if the user is unknown."""
+        user = self.state.users.get(name)
+        return 0 if user is None else user.login_stamp
+
+    def login_token_of(self, principal: Principal | None) -> str:
+        """Return the id of a caller's token. Raises InvalidArgumentError unless it is a login."""
+        token = self.state.tokens.get(principal.credential.removeprefix(TOKEN) if principal else "")
+        if token is None or not token.is_login:
+            raise InvalidArgumentError(
+                "this token is not a login: an admin can end it with `ss-govern access tokens"
+                " revoke`",
+                field="token",
+            )
+        return token.id
 
     def imported_hash(self, name: str) -> str:
         """Like `password_hash`, for a user that `is_as_in_nacos`. Only for the Nacos port."""

@@ -13,6 +13,7 @@ from ssgovern.server.service.guards import Actor, Guard, Permit
 from ssgovern.wire.pb import access_pb2, native_pb2
 
 NEW_PASSWORD: Changed = "password", "", "a new one"
+LOG_OUT = "access.log_out"
 
 
 SET_USER, REMOVE_USER, SET_ROLE, REMOVE_ROLE, CREATE_TOKEN, REVOKE_TOKEN, BACK_UP = (
@@ -53,6 +54,10 @@ def admit_to_access(actor: Actor, request: native_pb2.AccessRequest) -> Permit:
                 # Of a whole token, neither the response nor the audit log may show the secret.
                 request.revoke_token = request.revoke_token.split("_")[1]
             guard, name = REVOKE_TOKEN, request.revoke_token
+        case "log_out" if actor.access is not None:
+            # Anybody may end their own login. As a revocation, an older controller knows it too.
+            request.revoke_token = actor.access.login_token_of(actor.principal)
+            return Permit(actor, LOG_OUT, request.revoke_token)
         case _:
             raise InvalidArgumentError("unknown command", field="command")
     permit = guard.admit(actor, None, name)

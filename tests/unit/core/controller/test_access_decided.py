@@ -7,6 +7,7 @@ import pytest
 from ssgovern import limits
 from ssgovern.core.controller.access import (
     EMPTY_ACCESS,
+    LOGIN_NOTE,
     AccessChange,
     AccessCommand,
     AccessState,
@@ -22,6 +23,7 @@ from ssgovern.core.controller.access import (
     User,
     decide_access,
 )
+from ssgovern.core.controller.access_codec import change_to_wire
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
 from ssgovern.server.service.roles import BUILT_IN
 
@@ -255,3 +257,47 @@ def test_role_size_is_limited() -> None:
         state, SetRole(Role("more", grants[:16])), SetUser("ann", roles=("admin", "large"))
     )
     assert state.roles["large"] == stored
+
+
+def login(id_: str, owner: str = "bob") -> Token:
+    return Token(id_, HASH, owner, note=LOGIN_NOTE, expires_at_ms=NOW_MS + 1)
+
+
+@pytest.mark.parametrize("has_older_nodes", [False, True])
+def test_a_new_password_ends_any_number_of_logins_in_one_entry(has_older_nodes: bool) -> None:
+    """Other tokens stay, and the stamp is stored only if every node would keep it."""
+    kept = [login("ann", "ann"), Token("ci", HASH, "bob"), Token("x", HASH, "bob", note=LOGIN_NOTE)]
+    tokens = [*kept, *(login(f"{number:010}") for number in range(limits.HTTP_LOGINS_PER_USER_MAX))]
+    state = AccessState({"ann": ANN, "bob": User("bob", "old")}, {it.id: it for it in tokens})
+    command = SetUser("bob", password_hash="new")
+    change = decide_access(state, command, NOW_MS, BUILT_IN, has_older_nodes=has_older_nodes).change
+    assert change is not None
+    assert change_to_wire(change).ByteSize() < 64 << 10
+    state = state.changed(change)
+    assert [token for token in state.tokens.values() if not token.revoked] == kept
+    assert state.users["bob"].login_stamp == (0 if has_older_nodes else NOW_MS)
+
+
+def test_a_login_stamp_changes_only_when_logins_end() -> None:
+    """It grows although the clock stands still, and new roles or a retry leave it alone."""
+    state, stamps = governed(), []
+    for command in (
+        SetUser("bob", create=True, password_hash="a"),
+        SetUser("bob", roles=("reader",)),
+        *(SetUser("bob", disabled=True), SetUser("bob", disabled=True)),
+        SetUser("bob", disabled=False),
+    ):
+        state = after(state, command)
+        stamps.append(state.users["bob"].login_stamp - NOW_MS)
+    assert stamps == [0, 0, 1, 1, 2]
+
+
+@pytest.mark.parametrize(
+    "change", [SetUser("bob", password_hash="b"), SetUser("bob", disabled=True)]
+)
+def test_a_lagging_node_gets_no_login_token(change: SetUser) -> None:
+    """The controller rejects a login that a node has verified against an outdated user."""
+    state = after(governed(), SetUser("bob", create=True, password_hash="a"))
+    assert "t1" in after(state, AddToken(login("t1"), "a")).tokens
+    with pytest.raises(InvalidArgumentError, match="log in again"):
+        after(state, change, AddToken(login("t1"), "a"))

@@ -377,3 +377,24 @@ def test_an_imported_user_hides_derived_rules_only_if_allowed(
         assert await publish() == 200
 
     _with_users(tmp_path, body)
+
+
+def test_old_tokens_stay_ended_when_the_user_returns(tmp_path: Path) -> None:
+    """Enabling a user, or importing it again, revives no login, and new logins work."""
+
+    async def body(served: Served) -> None:
+        access = AccessAdministration(served.registry)
+        theirs, ours = old_token("shop"), await _ticket(served, "shop")
+        await access.set_user("shop", disabled=True)
+        await access.set_user("shop", disabled=False)
+        later = old_token("shop", 18_005), await _ticket(served, "shop")
+        statuses = [await _status(served, token) for token in (theirs, ours, *later)]
+        assert statuses == [403, 403, 200, 200]
+
+        user = served.node.access.state.users["shop"]
+        await access.remove_user("shop")
+        await access.import_user("shop", user.password_hash, user.roles, None)
+        assert await _status(served, later[1]) == 403
+        assert await _status(served, await _ticket(served, "shop")) == 200
+
+    _with_users(tmp_path, body)

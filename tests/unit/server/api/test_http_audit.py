@@ -156,10 +156,10 @@ def test_the_audit_names_a_user_who_logged_out(site: Guarded) -> None:
     cookie = {"cookie": site.cookie()}
     shown = {**cookie, CSRF_HEADER: site.gate.csrf(cookie)}
     assert site.ask("/logout", "POST", headers=shown).status_code == 204
-    site.ask("/logout", "POST", headers={"authorization": "Bearer none"})
     page = site.audit.page(native_pb2.AuditRequest(limit=4))
     seen = [(each.who, each.target.rpartition("/")[2]) for each in page.entries]
     assert seen == [("ann", "logout"), ("ann", "ann"), ("ann", "drain"), ("ann", "ann")]
+    assert site.ask("/logout", "POST", headers={"authorization": "Bearer none"}).status_code == 401
 
 
 def test_an_unsupported_method_is_audited_as_a_failure(site: Guarded) -> None:

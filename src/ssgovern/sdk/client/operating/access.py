@@ -188,6 +188,10 @@ class AccessAdministration:
         request = native_pb2.AccessRequest(revoke_token=id_)
         return (await self._ask(request, repeatable=True)).sentence
 
+    async def log_out(self) -> str:
+        """Revoke this client's own token, which must be a login. The node then disconnects it."""
+        return (await self._ask(native_pb2.AccessRequest(log_out=True), repeatable=True)).sentence
+
     async def set_role(self, name: str, grants: Iterable[tuple[str, str, Iterable[str]]]) -> str:
         """Create or replace a role. A grant is (namespace pattern, service pattern, actions)."""
         role = access_pb2.AccessRole(

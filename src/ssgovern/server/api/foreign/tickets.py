@@ -1,8 +1,9 @@
 """Issues and verifies log-in tickets: `sst.USER.UNTIL_MS.SIGNATURES`.
 
 A ticket has one signature for each key that was current when it was issued. The caller supplies the
-keys. Invariants: a signature covers the user's password hash, so a new password ends all tickets;
-no ticket is valid for longer than `LIFE_MS_MAX`, whatever it claims.
+keys. Invariants: a signature covers the user's password hash and `login_stamp`, so tickets end with
+the user's logins, although none is stored; no ticket is valid for longer than `LIFE_MS_MAX`,
+whatever it claims.
 
 A login with a token gets a sealed token, `ssk.ID.UNTIL_MS.SECRET`, because Nacos's clients log
 their ticket. The secret is encrypted with its own hash, so every node that knows the token can open
@@ -79,13 +80,17 @@ class Tickets:
         imported = self._access.imported_hash(user) if self._has_imported_users else ""
         return imported or self._access.password_hash(user)
 
+    def _signed_for(self, user: str) -> str:
+        # Without a stamp, the signature is that of older nodes.
+        return f"{self.hash_of(user)}{self._access.login_stamp(user) or ''}"
+
     def issue(self, user: str, ttl_ms: int, is_weak: bool | None = None) -> str:
         """Return a ticket for a user whose password has just been verified."""
         assert ttl_ms <= LIFE_MS, "no node would accept the ticket"
         holder = user if is_weak is None else f"{user} {'weak' if is_weak else 'strong'}"
         name = urlsafe_b64encode(holder.encode(errors="replace")).decode().rstrip("=")
         claim = f"{TICKET_PREFIX}{name}.{self._wall_ms() + ttl_ms}"
-        hashed = self.hash_of(user)
+        hashed = self._signed_for(user)
         return f"{claim}.{'_'.join(_signature(key, hashed, claim) for key in self._current())}"
 
     def user_of(self, ticket: str) -> str:
@@ -101,7 +106,7 @@ class Tickets:
         except ValueError:
             raise UnauthenticatedError(_INVALID) from None
         hashed, left_ms = self.hash_of(holder.user), until_ms - self._wall_ms()
-        is_signed = _is_signed(ticket, hashed, *self._accepted())
+        is_signed = _is_signed(ticket, self._signed_for(holder.user), *self._accepted())
         # An unknown user, or one without a password, has an empty hash and never logged in.
         # Nor did a person who signs on, whose hash is no secret and so must not sign anything.
         has_password = hashed and not hashed.startswith(SIGNED_ON)

@@ -124,17 +124,25 @@ class AccessCommands:
         )
         await self.ask(native_pb2.AccessRequest(user=change))
 
-    async def issue_login_token(self, access: Access, owner: str, until_ms: int) -> str:
+    async def issue_login_token(
+        self, access: Access, owner: str, hashed: str, until_ms: int
+    ) -> str:
         """Make a token for `ss-govern login`. A user's oldest ones end, so none fills the table."""
         now_ms, tokens = self._runtime.wall_ms(), access.state.tokens.values()
         own = [
-            e for e in tokens if (e.owner, e.note) == (owner, LOGIN_NOTE) and not e.is_over(now_ms)
+            old for old in tokens if old.owner == owner and old.is_login and not old.is_over(now_ms)
         ]
-        own.sort(key=lambda each: -each.created_at_ms)
-        for each in own[limits.HTTP_LOGINS_PER_USER_MAX - 1 :]:
-            await self.ask(native_pb2.AccessRequest(revoke_token=each.id))
+        own.sort(key=lambda old: -old.created_at_ms)
+        for old in own[limits.HTTP_LOGINS_PER_USER_MAX - 1 :]:
+            await self.revoke_token(old.id)
         token = access_pb2.AccessToken(owner=owner, note=LOGIN_NOTE, expires_at_ms=until_ms)
-        return (await self.ask(native_pb2.AccessRequest(token=token))).token
+        return (
+            await self.ask(native_pb2.AccessRequest(token=token, if_password_hash=hashed))
+        ).token
+
+    async def revoke_token(self, id_: str) -> None:
+        """Revoke a token on the whole cluster."""
+        await self.ask(native_pb2.AccessRequest(revoke_token=id_))
 
     async def commit(self, request: native_pb2.AccessRequest) -> str:
         """Commit a change that this node has made itself, hashes included; return its summary."""

@@ -230,7 +230,8 @@ def test_what_a_backup_holds_makes_no_ticket(tmp_path: Path) -> None:
         return [(await each).status_code for each in (nacos, consul)]
 
     def forged(served: Served, life_ms: int) -> str:
-        hashed = served.node.access.password_hash("ann")
+        user = served.node.access.state.users["ann"]
+        hashed = f"{user.password_hash}{user.login_stamp}"
         return from_the_hash(hashed, RealRuntime().wall_ms() + life_ms)
 
     async def fresh(served: Served) -> None:

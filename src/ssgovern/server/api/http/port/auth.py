@@ -59,7 +59,7 @@ from ssgovern.server.api.http.request import (
     headers_of,
 )
 from ssgovern.server.service.access import Access, Principal, is_weak_password
-from ssgovern.server.service.access_audit import NEW_PASSWORD
+from ssgovern.server.service.access_audit import LOG_OUT, NEW_PASSWORD
 from ssgovern.server.service.audit import Audit, Changed
 from ssgovern.server.service.guards import Actor, Permit
 
@@ -106,9 +106,8 @@ class Reply(NamedTuple):
 
 
 class _LoggedIn(NamedTuple):
-    user: str
-    hashed: str
-    """The password hash at log-in; changing the password ends the log-in."""
+    user: Principal
+    """It becomes invalid when the user's log-ins end."""
     csrf: str
     until_ms: int
 
@@ -146,8 +145,9 @@ class Gate:
         self.sign_on_url = ""
         self.set_password: Callable[[str, str, str], Awaitable[object]] | None = None
         """Stores a user's new password; takes the name, the password and the old hash."""
-        self.issue_token: Callable[[str, int], Awaitable[str]] | None = None
-        """Makes a token for `ss-govern login`; takes the owner and the expiry."""
+        self.issue_token: Callable[[str, str, int], Awaitable[str]] | None = None
+        """Makes a token for `ss-govern login`; takes the owner, its password hash and the end."""
+        self.revoke_token: Callable[[str], Awaitable[object]] | None = None
 
     def _notify(self) -> None:
         for listener in self.listeners:
@@ -166,9 +166,7 @@ class Gate:
                 raise UnauthenticatedError("the scheme of `Authorization` must be Bearer")
             return self.access.authenticate(token.strip())
         found = self._session(headers)
-        if found is None:
-            return self.access.authenticate("")
-        return self.access.user(found.user)
+        return self.access.authenticate("") if found is None else found.user
 
     def authenticate(self, scope: Scope, headers: Mapping[str, str]) -> Principal | None:
         """Authenticate the caller, and store the principal in the scope for the audit.
@@ -230,9 +228,9 @@ class Gate:
     def _session(self, headers: Mapping[str, str]) -> _LoggedIn | None:
         key = self._key(headers)
         found = None if key is None else self._logged_in.get(key)
-        if found is None or found.until_ms <= self._wall_ms():
+        if found is None or found.until_ms <= self._wall_ms() or found.user.refusal:
             return None
-        return found if found.hashed == self.access.password_hash(found.user) else None
+        return found
 
     def _key(self, headers: Mapping[str, str]) -> bytes | None:
         secret = cookie_in(headers, self._cookie)
@@ -255,7 +253,7 @@ class Gate:
                     principal = self.who(headers_of(scope["headers"]))
             if path == LOGOUT_PATH and principal is None and error is None:
                 return  # The caller was not logged in.
-            unnamed = "access.log_out" if path == LOGOUT_PATH else "http.request", path
+            unnamed = LOG_OUT if path == LOGOUT_PATH else "http.request", path
             operation, subject = scope.get(OPERATION, unnamed)
             ended.append(("", Permit(Actor(None, principal), operation, subject, error=error)))
         way = "http" if path.startswith(("/api/", "/metrics")) else "console"
@@ -300,6 +298,9 @@ class Gate:
                 return self.form(404, "Single sign-on is not set up / 未配置单点登录", "/")
             return await self.sign_on(path, headers, origin, query)
         if path == LOGOUT_PATH and method == "POST":
+            if "authorization" in headers and (principal := self.who(headers)):
+                assert self.revoke_token is not None, "a node sets it before it serves"
+                await self.revoke_token(self.access.login_token_of(principal))
             return self._log_out(headers)
         if path == LOGIN_PATH and method in ("GET", "HEAD"):
             return self.form(200, "", page_wanted(query))
@@ -331,7 +332,7 @@ class Gate:
         if command:
             is_browser = "text/html" in headers.get("accept", "")
             return await self.hand_over(user, origin, command, is_browser=is_browser)
-        cookie = self.begin_log_in(user, hashed)
+        cookie = self.begin_log_in(user)
         return Reply(
             303, {"location": page, "set-cookie": cookie, "cache-control": "no-store"}, b""
         )
@@ -341,7 +342,8 @@ class Gate:
     ) -> Reply:
         """Give `ss-govern login` a token: directly, by a form to its port, or for pasting."""
         assert self.issue_token is not None, "a node sets it before it serves"
-        token = await self.issue_token(name, self._wall_ms() + limits.HTTP_LOGIN_MS)
+        until_ms = self._wall_ms() + limits.HTTP_LOGIN_MS
+        token = await self.issue_token(name, self.access.password_hash(name), until_ms)
         self.note_sign_on(name, origin, "create_token", [("id", "", token.split("_")[1])])
         port, _, key = command.partition("-")
         if not is_browser:
@@ -369,13 +371,13 @@ class Gate:
         self.note_sign_on(user, origin, "own_password", [NEW_PASSWORD])
         return self.form(200, " / ".join(_CHANGED), page)
 
-    def begin_log_in(self, user: str, hashed: str) -> str:
+    def begin_log_in(self, user: str) -> str:
         """Log in a user who has been verified; return the value of `Set-Cookie`."""
         secret = self._random_bytes(_SECRET_BYTES).hex()
         csrf = self._random_bytes(_SECRET_BYTES).hex()
         until_ms = self._wall_ms() + limits.HTTP_LOGIN_MS
-        self._logged_in[_key_of(secret)] = _LoggedIn(user, hashed, csrf, until_ms)
-        mine = [key for key, each in self._logged_in.items() if each.user == user]
+        self._logged_in[_key_of(secret)] = _LoggedIn(self.access.user(user), csrf, until_ms)
+        mine = [key for key, login in self._logged_in.items() if login.user.name == user]
         for key in mine[: -limits.HTTP_LOGINS_PER_USER_MAX]:
             del self._logged_in[key]
         while len(self._logged_in) > limits.HTTP_LOGINS_MAX:
@@ -436,7 +438,7 @@ class Gate:
         # but it shows that the user has logged in from this browser before. Attempts from such a
         # browser are throttled less strictly.
         before = self._logged_in.get(self._key(headers) or b"")
-        is_known = before is not None and before.user == user
+        is_known = before is not None and before.user.name == user
         attempt = self._attempts.begin(user, origin, self._wall_ms(), is_known=is_known)
         if not self.access.enforced:
             raise self.access.refusal("no users are set up, so log-in is not possible")
@@ -445,9 +447,9 @@ class Gate:
         except OverloadedError:
             self._attempts.take_back(attempt)
             raise
-        if not is_right:
+        # The password may have been changed during the wait.
+        if not is_right or hashed != self.access.password_hash(user):
             raise self.access.wrong_login(password)
-        self.access.user(user)
         self._attempts.was_right(attempt)
 
     def form(

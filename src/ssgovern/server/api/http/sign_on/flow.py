@@ -107,7 +107,7 @@ class SignOn:
             f'<p><a href="{page}">Continue / 继续</a></p>',
             head=f'<meta http-equiv="refresh" content="0;url={page}">',
         )
-        cookie = self.gate.begin_log_in(user.name, user.password_hash)
+        cookie = self.gate.begin_log_in(user.name)
         return reply._replace(headers={**reply.headers, "set-cookie": cookie})
 
     def _has_all(self, claims: people.Claims) -> bool:
@@ -129,7 +129,7 @@ class SignOn:
         if user != known and (user.roles or known):
             await self.store(user)
             until_ms = self.runtime.wall_ms() + limits.SIGN_ON_PROVIDER_MS
-            while access.state.users.get(user.name) != user:
+            while not _is_stored(access.state.users.get(user.name), user):
                 if self.runtime.wall_ms() > until_ms:
                     raise UnavailableError("this node lags behind its cluster: try again")
                 await asyncio.sleep(_POLL_S)
@@ -146,6 +146,13 @@ class SignOn:
     def _cookie(self, state: str, value: str, ms: int) -> str:
         attributes = f"Path=/; HttpOnly; SameSite=Lax; Max-Age={ms // 1000}"
         return f"{self._cookie_name(state)}={value}; {attributes}{'; Secure' * self.gate.secure}"
+
+
+def _is_stored(stored: User | None, user: User) -> bool:
+    return stored is not None and (stored.password_hash, stored.roles) == (
+        user.password_hash,
+        user.roles,
+    )
 
 
 def _page(wanted: Mapping[str, str]) -> str:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 
 from ssgovern import limits
 from ssgovern.core.controller.access import ANY, SIGNED_ON, AccessState, User
@@ -87,7 +88,7 @@ def user_for(
     given = {role for role, group in roles_by_group if group == ANY or group in groups}
     # A misspelt or removed role must not keep the person from gaining or losing the other roles.
     roles = {role for role in given if role_named(state, role)}
-    return User(known.name if known else name, mark, tuple(sorted(roles)))
+    return replace(known or User(name, mark), roles=tuple(sorted(roles)))
 
 
 def without_role(name: str, groups: Sequence[str] | None, claim: str) -> PermissionDeniedError:
