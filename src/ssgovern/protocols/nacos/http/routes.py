@@ -47,6 +47,8 @@ from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import Address, parse_address
 
 _TICKET_S = tickets.LIFE_MS // 1000
+_RENEWAL_S = 600
+"""When a client logs in again. Most never do so earlier, even if their login has ended."""
 _OPEN_TICKET_S = 60
 """The lifetime of a log-in ticket while the login is not checked.
 
@@ -285,7 +287,7 @@ async def _log_in(parts: NacosParts, request: Request) -> Response:
     ticket, ttl_s = parts.old_logins.issue(caller, ttl_s) or (ticket, ttl_s)
     answer = {
         "accessToken": ticket,
-        "tokenTtl": ttl_s,
+        "tokenTtl": min(ttl_s, _RENEWAL_S),
         "globalAdmin": principal is None or "admin" in principal.everywhere,
         "username": user,
     }
