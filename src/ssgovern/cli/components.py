@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING
 
@@ -12,6 +12,7 @@ if TYPE_CHECKING:
     import click
 
     from ssgovern.cli.doctor.visit import DoctorCheck
+    from ssgovern.core.registry.state import ShardState
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -22,3 +23,9 @@ class CommandComponents(Descriptor):
     """Maps each command name to its click command and a short help text."""
     doctor: Component[DoctorCheck] = None
     """The capability's own checks, which `ss-govern doctor` runs with an admin's client."""
+    revived_keys: Component[Callable[[Iterable[ShardState], Iterable[ShardState]], list[str]]] = (
+        None
+    )
+    """Takes a backup's shards and the current ones; names the holders of keys that only the backup
+    accepts. `ss-govern restore` then needs the operator's consent.
+    """

@@ -104,7 +104,7 @@ def restore(site: Site, repairs: ExitStack) -> None:
     for node in site.cluster.nodes.values():
         node.data_dir.rename(node.data_dir.with_suffix(".old"))
     first = site.cluster.nodes[1].data_dir
-    site.run(f"restore all.ssgb --data-dir {first}")
+    site.run(f"restore all.ssgb --data-dir {first} --access-from {first.with_suffix('.old')}")
     if (telemetry := first.with_suffix(".old") / "telemetry").exists():
         telemetry.rename(first / "telemetry")
 

@@ -201,7 +201,7 @@ def test_a_restore_replaces_the_token_file_only_in_the_volume(node: ImageNode) -
     node.up({})
     assert not node.run("backup", "../first.ssgb").returncode
     node.down()
-    restore = "restore", "../first.ssgb", "--data-dir"
+    restore = "restore", "../first.ssgb", "--revive-credentials", "--data-dir"
     assert not node.run(*restore, "../pod").returncode
     on_machine = {"SS_GOVERN_IN_CONTAINER": "false", "SS_GOVERN_TOKEN_FILE": ""}
     assert not node.run(*restore, "../machine", **on_machine).returncode

@@ -319,7 +319,9 @@ def test_the_procedures_end_with_three_copies_of_every_write(
         three.kill()
         again = Cluster(tmp_path / "again", 3)
         await commanded("backup", tmp_path / "left.ssgb", "-d", three.nodes[4].data_dir)
-        await commanded("restore", tmp_path / "left.ssgb", "-d", again.nodes[1].data_dir)
+        await commanded(
+            "restore", tmp_path / "left.ssgb", "--revive-credentials", "-d", again.nodes[1].data_dir
+        )
         try:
             again.start()
             await check(again)

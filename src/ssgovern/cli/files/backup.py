@@ -14,6 +14,7 @@ import click
 
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
+from ssgovern.cli.files.credentials import CLOCKS_DIFFER_S, current_access
 from ssgovern.cli.files.stopped import ProgressLine, Stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, bytes_text, counted, print_facts, print_json
@@ -36,8 +37,9 @@ from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import ClusterStatus
+from ssgovern.server.health.restores import RESTORE_MARK
 from ssgovern.server.node.config.processes import directory_of, find_directories
-from ssgovern.server.node.offline.backup import finish, longest_of, read_directory, write_states
+from ssgovern.server.node.offline.backup import finish, longest_of, write_states
 from ssgovern.server.node.offline.backup_access import (
     AccessFound,
     latest_of,
@@ -60,7 +62,6 @@ _NO_TRANSACTIONS = (
     " transactions-operator has it"
 )
 _REPORT_S = 5.0
-_CLOCKS_DIFFER_S = 60
 _NOT_IN_IT = "configuration files, certificates, keys, the cluster secret, audit files, telemetry"
 
 _BACKUP_HELP = """\b
@@ -79,11 +80,12 @@ A node with backup.dir writes such a backup itself every day.
 
 _RESTORE_HELP = """\b
 Examples:
-  ss-govern restore monday.ssgb --data-dir new-data
+  ss-govern restore monday.ssgb --data-dir new-data --access-from old-data
+  ss-govern restore monday.ssgb --data-dir new-data --revive-credentials    old-data is lost
   ss-govern server --data-dir new-data
 Creates the data directory of a single node, which you can then grow into a cluster. It
 gets a new cluster id and new epochs, so that clients treat their cached state as stale.
-Users, tokens and roles revert to the backup: repeat any revocations made since.
+Unless the backup has no credentials, you must choose one of the two options above.
 Instances are unhealthy until their processes register again, and expire after a minute.
 Meanwhile, subscribers keep the instances that they had.
 """
@@ -223,14 +225,7 @@ async def _of_directories(
             share = f" {100 * progress.done // progress.total} %" if progress.total else ""
             line.show(f"reading {progress.what} of {path}{share}")
 
-        read.append(
-            await read_directory(
-                stopped.open_existing(path),
-                stopped.look_into(path / "wal"),
-                stopped.look_into(path / "snapshots"),
-                on_progress,
-            )
-        )
+        read.append(await stopped.read_directory(path, on_progress))
         access.append(await read_access(lambda name: stopped.look_into(Path(name)), str(path)))
     return await write_states(
         writer,
@@ -371,6 +366,18 @@ def _cluster_document(status: ClusterStatus) -> dict[str, object]:
     help="The data directory to create; must be empty if it exists.",
 )
 @click.option(
+    "--access-from",
+    "old_dirs",
+    multiple=True,
+    type=click.Path(path_type=Path),
+    help="Keep the users, tokens and roles of this old data directory; may be repeated.",
+)
+@click.option(
+    "--revive-credentials",
+    is_flag=True,
+    help="Accept that credentials which were revoked after the backup work again.",
+)
+@click.option(
     "--node-id",
     type=click.IntRange(1, 2**31 - 1),
     default=1,
@@ -382,6 +389,8 @@ def _cluster_document(status: ClusterStatus) -> dict[str, object]:
 def restore(
     file: Path,
     data_dir: Path,
+    old_dirs: tuple[Path, ...],
+    revive_credentials: bool,
     node_id: int,
     as_json: bool,
     debug: bool,  # noqa: ARG001 - read by `cli.app`
@@ -391,6 +400,9 @@ def restore(
     with Stopped() as stopped:
         found = open_backup(stopped, file)
         check_writable(data_dir)
+        current = asyncio.run(
+            current_access(found, _with_processes(old_dirs), stopped, may_revive=revive_credentials)
+        )
         try:
             restored = asyncio.run(
                 restore_backup(
@@ -400,6 +412,7 @@ def restore(
                     NodeId(node_id),
                     stopped.runtime,
                     lambda done, total: line.show(f"{done} of {total} shards"),
+                    current,
                 )
             )
             token_file = _own_token_file(data_dir) if restored.access else None
@@ -413,8 +426,8 @@ def restore(
         finally:
             line.end()
     # The workers' clocks date the barrier's rows, and may differ from this one.
-    since = datetime.fromtimestamp(found.manifest.taken_at_ms // 1000 - _CLOCKS_DIFFER_S, UTC)
-    until = datetime.now(UTC) + timedelta(seconds=_CLOCKS_DIFFER_S)
+    since = datetime.fromtimestamp(found.manifest.taken_at_ms // 1000 - CLOCKS_DIFFER_S, UTC)
+    until = datetime.now(UTC) + timedelta(seconds=CLOCKS_DIFFER_S)
     if as_json:
         print_json(
             {
@@ -426,6 +439,7 @@ def restore(
                 "missing_shards": list(restored.missing),
                 "held": restored.held,
                 "access": found.manifest.document()["access"],
+                "access_from": list(map(str, old_dirs)),
                 "access_missing": found.manifest.access_missing,
                 "left_out": list(found.manifest.left_out),
                 "token_file": token_file and str(token_file),
@@ -446,11 +460,15 @@ def restore(
         "transactions that began after the backup are lost; list them for each database:"
         f" ss-govern transactions unknown URL --since {since:%FT%TZ} --until {until:%FT%TZ}"
     )
-    if restored.access:
+    if current:
+        counts = f"{counted(len(current.users), 'user')}, {counted(len(current.tokens), 'token')}"
+        facts["access"] = f"{counts}, as in {', '.join(map(str, old_dirs))}"
+    elif restored.access:
         facts["access"] = f"{access_text(found.manifest)}, as of the backup"
+    if restored.access and any(name.startswith(RESTORE_MARK) for name in restored.access.roles):
         facts["caution"] = Cell(
-            "revoked tokens and old passwords work again: repeat the changes made since the"
-            " backup, then run `ss-govern access confirm-restore`",
+            "revoked credentials work again: repeat the revocations and password changes made since"
+            " the backup, then run `ss-govern access confirm-restore`",
             "warn",
         )
     if token_file:

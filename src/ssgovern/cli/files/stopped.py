@@ -17,6 +17,8 @@ from ssgovern.core.storage.overlay import OverlayDisk
 from ssgovern.errors import ConfigError
 from ssgovern.runtime import Disk
 from ssgovern.runtime.real import RealDisk, RealRuntime
+from ssgovern.server.node.offline.backup import DirectoryRead, read_directory
+from ssgovern.server.node.shards.recovery import OnRecovered
 
 
 class Stopped:
@@ -63,6 +65,12 @@ class Stopped:
     def look_into(self, path: Path) -> Disk:
         """Open a directory read-only; a missing one appears empty. Raises ConfigError."""
         return self._open(path, read_only=True) if path.is_dir() else OverlayDisk(None)
+
+    async def read_directory(self, path: Path, on_progress: OnRecovered) -> DirectoryRead:
+        """Lock a node's directory and read its shards. Raises ConfigError, CorruptionError."""
+        root = self.open_existing(path)
+        wal, snapshots = self.look_into(path / "wal"), self.look_into(path / "snapshots")
+        return await read_directory(root, wal, snapshots, on_progress)
 
     def _open(self, path: Path, *, read_only: bool, for_backup: bool = False) -> RealDisk:
         key = str(path)

@@ -322,6 +322,7 @@ def init(
         click.echo(
             "\nBefore you run any install.sh, restore the backup on the machine of node-1:\n"
             "  ss-govern restore FILE --data-dir /var/lib/ss-govern   (with start.sh: node-1/data)"
+            "\nAdd --access-from OLD_DATA_DIR, or --revive-credentials if the old data is lost."
         )
     return EXIT_OK
 

@@ -20,6 +20,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
 from datetime import UTC, datetime
 from typing import NamedTuple
 
@@ -29,7 +30,7 @@ from ssgovern.core.controller.rows import first_epoch
 from ssgovern.core.registry.entries import StoredInstance, entry_of
 from ssgovern.core.registry.snapshot import capture, encode_chunks, restore
 from ssgovern.core.registry.state import ShardState
-from ssgovern.core.storage.backup import Backup, ShardSaved
+from ssgovern.core.storage.backup import Backup, Manifest, ShardSaved
 from ssgovern.core.storage.files import TEMPORARY_SUFFIX, pin_names, remove_if_there, storage_failed
 from ssgovern.core.storage.format import epoch_promise
 from ssgovern.core.storage.snapshot import write_snapshot
@@ -72,8 +73,11 @@ async def restore_backup(
     node_id: NodeId,
     runtime: Runtime,
     on_shard: OnShard,
+    current_access: AccessState | None = None,
 ) -> Restored:
     """Restore a backup into `data_dir`, as a new single node.
+
+    `current_access` replaces the backup's users, tokens and roles.
 
     Raises ConfigError if the directory holds anything but an interrupted restore, CorruptionError
     if the backup is damaged (nothing is written), DiskFullError, StorageFailedError.
@@ -83,7 +87,7 @@ async def restore_backup(
     if epoch > limits.EPOCH_MAX - limits.EPOCH_JUMP:
         raise ConfigError("the epochs of this backup cannot be raised any further")
     backup.verify()
-    access = access_in(backup)
+    access = _saved_access(backup) if current_access is None else current_access
     root = open_disk(data_dir)
     wal_disk = open_disk(f"{data_dir}/wal")
     snapshot_disk = open_disk(f"{data_dir}/snapshots")
@@ -121,14 +125,28 @@ async def restore_backup(
         },
     )
     if access:
-        taken_at = datetime.fromtimestamp(manifest.taken_at_ms / 1000, UTC)
-        mark = Role(f"{RESTORE_MARK}{taken_at:%Y-%m-%d}", ())
-        await access_store.save(root, access.changed(AccessChange(roles=(mark,))))
+        await access_store.save(root, access)
     await identities.create(root, identity)
     await markers.remove_marker(root, markers.RESTORING)
     there = {saved.shard for saved in manifest.shards}
     missing = tuple(ShardId(shard) for shard in range(SHARDS) if shard not in there)
     return Restored(identity, epoch, instances, missing, access, dict(+held))
+
+
+def _saved_access(backup: Backup) -> AccessState | None:
+    if not (access := access_in(backup)):
+        return access
+    # Nobody could repeat a logout, and no service depends on a login token.
+    logins = tuple(
+        replace(token, revoked=True) for token in access.tokens.values() if token.is_login
+    )
+    return with_restore_mark(access.changed(AccessChange(tokens=logins)), backup.manifest)
+
+
+def with_restore_mark(access: AccessState, manifest: Manifest) -> AccessState:
+    """Add the role by which `doctor` reports revived credentials until an admin confirms."""
+    taken_at = datetime.fromtimestamp(manifest.taken_at_ms / 1000, UTC)
+    return access.changed(AccessChange(roles=(Role(f"{RESTORE_MARK}{taken_at:%Y-%m-%d}", ()),)))
 
 
 def _mark_unclaimed(state: ShardState) -> None:
