@@ -20,6 +20,7 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.rules.quota.metrics
     import ssgovern.capabilities.rules.quota.native
     import ssgovern.capabilities.rules.quota.service
+    import ssgovern.capabilities.rules.restored_keys
     import ssgovern.capabilities.rules.review
     import ssgovern.sdk.rules.language.items
 
@@ -39,6 +40,7 @@ def _describe() -> Capability[here.quota.service.QuotaService, None]:
         console=lambda: here.console.CONSOLE,
         http=lambda: here.http.operations.OPERATIONS,
         doctor=lambda: here.doctor.check,
+        revived_keys=lambda: here.restored_keys.revived_keys,
         commands={
             "rules": (
                 lambda: here.commands.rules.rules,
