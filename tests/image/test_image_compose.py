@@ -129,9 +129,10 @@ def test_one_up_replaces_nacos_and_a_backup_is_restored(docker: Terminal) -> Non
     docker.run(f"{inside} sh -ec '{PUBLISH.replace('hello', 'mistake')}'")
     assert docker.attempt(manual("before-restore").replace("FILE", "MISTYPED"))[0]
     restored = docker.attempt(manual("before-restore"))[1]
-    assert "before-restore" not in restored, "a mistyped name must move no data"
-    assert "confirm-restore" in restored.partition("GOOD")[2], restored
-    docker.run(f"{inside} ss-govern access confirm-restore; {inside} ss-govern doctor")
+    assert "File exists" not in restored, "a mistyped name must move no data"
+    assert "GOOD" in restored, restored
+    assert "confirm-restore" not in restored, restored
+    docker.run(f"{inside} ss-govern doctor")
 
     logins = {
         "SS_GOVERN_NACOS_ANONYMOUS_ROLES": "",
