@@ -277,7 +277,6 @@ class Access:
             principal.refusal = f"token {id_} was removed"
         elif token.revoked:
             principal.refusal = f"token {id_} was revoked"
-            principal.refusal += ": run `ss-govern login` again" if token.is_login else ""
         elif token.is_over(self._wall_ms()):
             principal.refusal = f"token {id_} has expired"
         elif token.owner and (owner is None or owner.disabled):
