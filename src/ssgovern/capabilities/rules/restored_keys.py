@@ -6,10 +6,11 @@ from collections.abc import Iterable
 
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.configuration.log import Items
-from ssgovern.capabilities.rules.checking.documents import gained_keys
+from ssgovern.capabilities.rules.checking.harm import gained_keys
 from ssgovern.core.registry.state import ShardState
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import split_group
+from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import RuleDocument
 from ssgovern.sdk.rules.language.parsing import read_canonical
@@ -17,11 +18,11 @@ from ssgovern.sdk.rules.language.parsing import read_canonical
 
 def revived_keys(restored: Iterable[ShardState], current: Iterable[ShardState]) -> list[str]:
     """Name the consumers with a key that only `restored` accepts, or accepts for longer."""
-    kept = _consumers(current)
+    kept, now_s = _consumers(current), RealRuntime().wall_ms() / 1000
     names = {
         f"{consumer.name} at {gateway}"
         for gateway, documents in _consumers(restored).items()
-        for consumer in gained_keys(documents, kept.get(gateway, ())).values()
+        for consumer in gained_keys(documents, kept.get(gateway, ()), now_s).values()
     }
     return sorted(names)
 
