@@ -52,7 +52,7 @@ class Workshop:
         try:
             yield
         finally:
-            self.registry.configuration.delete(item)
+            self.registry.configuration.delete(item, accept=["switch-off"])
 
 
 @pytest.fixture(scope="module")

@@ -60,7 +60,7 @@ class Stage:
 
     def clear(self) -> None:
         while self.titles:
-            self.spring.site.run(f"rules delete {self.titles.pop()} --wait")
+            self.spring.site.run(f"rules delete {self.titles.pop()} --wait --accept switch-off")
 
     def statuses(self, service: str) -> str:
         """Return the statuses of a service's rules, with the cause of each shortfall."""

@@ -100,7 +100,7 @@ def test_the_application_answers_refusals(spring: SpringSite, release: str, main
     assert refusal(web, "/200") == (503, text_of("flaky.switch#r"))
     publish(spring, "flaky.switch", "on: true, answer: {status: 418, body: teapot}")
     assert refusal(web, "/200") == (418, "teapot")
-    spring.site.run("rules delete flaky.switch --wait")
+    spring.site.run("rules delete flaky.switch --wait --accept switch-off")
     publish(
         spring,
         "flaky.breaker",

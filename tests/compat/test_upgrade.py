@@ -339,7 +339,7 @@ class Shop:
                 for n, each in enumerate(paths)
             ]
             document = {"kind": "switch", "service": "stock", "rules": rules}
-            self.system.run("rules apply -", json.dumps(document))
+            self.system.run("rules apply - --accept switch-off", json.dumps(document))
 
         switch("/", f"/{word}")
         asyncio.run(self.publish(word))

@@ -308,10 +308,7 @@ def test_each_rule_shows_the_calls_that_it_passed_and_refused(shop: Shop) -> Non
             wait_until(lambda: len(callee.seen) > before)
             assert [get(shop.port, "/r/places/2")[0] for _ in range(2)] == [429, 429]
         callee.mode = 200
-        shop.site.apply(
-            *(document(kind, "ruled") for kind in ("limit", "switch")),
-            options="--wait --accept switch-off",
-        )
+        shop.site.apply(*(document(kind, "ruled") for kind in ("limit", "switch")))
         wanted = {"rate": (2, 2), "key": (2, 2), "shared": (3, 1), "own": (1, 3), "places": (1, 2)}
         wanted |= {"first": (0, 4), "second": (0, 4), "watch": (4, 0)}
         wait_until(lambda: counts() == wanted, lambda: str(counts()))

@@ -120,8 +120,5 @@ def test_a_rejection_is_the_followers_fault_until_the_rule_is_mended(steered: St
     assert "the proxy rejected table" in said
     assert "the proxy rejected" in site.run("rules followers s0")
     assert "rejected" not in site.apply("{kind: call, service: s1, rules: [{timeout: 1s}]}")
-    site.apply(
-        "{kind: switch, service: s0, rules: [{name: off, on: false}]}",
-        options="--wait --accept switch-off",
-    )
+    site.apply("{kind: switch, service: s0, rules: [{name: off, on: false}]}")
     assert "rejected" not in site.run("rules followers s0")
