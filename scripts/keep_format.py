@@ -8,6 +8,7 @@ writes these archives, or the named ones, with the version that is installed:
   and writes through the Consul and Eureka ports. `alone` also has proposals.
 - `processes`: a machine with two processes, and a rule document of each kind.
 - `transactions`: unfinished transactions of each pattern and outcomes, in a snapshot and the WAL.
+- `secrets`: a secret item whose first versions were published in clear.
 - `telemetry`, `metrics`: a collector's directory with calls and records, and one with applications'
   own metrics.
 
@@ -264,6 +265,28 @@ def keep_transactions(target: Path) -> None:
         pack(root, target)
 
 
+async def make_secret() -> None:
+    async with ssgovern.connect(f"127.0.0.1:{PORTS[0]}", timeout=60.0) as registry:
+        for number in range(1, 7):
+            await registry.configuration.publish("db.txt", f"Hush-{number}", secret=number == 6)
+
+
+def keep_secrets(target: Path) -> None:
+    """Pack a node with an item that was published in clear before it became secret."""
+    with tempfile.TemporaryDirectory() as scratch:
+        root = Path(scratch)
+        (root / "keys").write_text("0a" * 32)
+        (root / "1.toml").write_text(f"{SMALL}[listen]\nport = {PORTS[0]}\n[http]\nport = 0\n")
+        server = [*COMMAND, "server", "--config", str(root / "1.toml"), *NO_COLLECTOR]
+        server += ["--data-dir", str(root / "node-1"), "--config-keys-file", str(root / "keys")]
+        with subprocess.Popen(server, stdout=subprocess.DEVNULL) as process:
+            try:
+                asyncio.run(make_secret())
+            finally:
+                process.send_signal(signal.SIGTERM)
+        pack(root, target)
+
+
 def pack(root: Path, target: Path) -> None:
     with tarfile.open(target, "w:xz") as archive:
         for path in sorted(root.iterdir()):
@@ -277,6 +300,7 @@ def main() -> None:
         "three": partial(keep, nodes=3),
         "processes": keep_processes,
         "transactions": keep_transactions,
+        "secrets": keep_secrets,
         "telemetry": keep_telemetry_format.keep,
         "metrics": partial(keep_telemetry_format.keep, has_metrics=True),
     }

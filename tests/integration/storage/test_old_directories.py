@@ -204,6 +204,32 @@ def test_processes_open_the_rules_that_an_older_version_wrote(version: str, tmp_
         machine.kill(signal.SIGTERM)
 
 
+@pytest.mark.parametrize(
+    "version", [it for it in VERSIONS if (FORMATS / it / "secrets.tar.xz").exists()]
+)
+def test_a_stored_secret_loses_its_history_in_clear(version: str, tmp_path: Path) -> None:
+    """Plain reads end at once, new backups follow, and the versions stay whole."""
+    unpack(version, "secrets", tmp_path)
+    node = NodeProcess(
+        tmp_path / "node-1", f"--config-keys-file={tmp_path / 'keys'}", port=PORTS[0]
+    )
+
+    def backup() -> bytes:
+        (file := tmp_path / "backup.ssgb").unlink(missing_ok=True)
+        assert run_forked("backup", str(file), "-s", node.address).returncode == 0
+        return file.read_bytes()
+
+    node.start()
+    try:
+        with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
+            items = registry.configuration
+            assert {items.get("db.txt", n, masked=True).content for n in range(1, 7)} == {None}
+            wait_until(lambda: b"Hush" not in backup())
+            assert [items.get("db.txt", n).text[5:] for n in range(1, 7)] == [*"123456"]
+    finally:
+        node.kill(signal.SIGTERM)
+
+
 @pytest.mark.parametrize("version", [each for each in VERSIONS if format_of(each) >= 5])
 def test_old_transactions_go_on(version: str, tmp_path: Path) -> None:
     """Unfinished transactions keep their locks and end; `fsck` and `wal` read their entries."""
