@@ -167,6 +167,8 @@ def main(service: str, release: str, version: str, port: str) -> None:
     if (release, version) == ("never-ready", "v2"):
         time.sleep(3600)
     ssgovern.configure_reporting(log_level="info" if release == "chatty" else "warning")
+    # Only lines that a handler writes are sent.
+    _logger.addHandler(logging.FileHandler(os.devnull))
     app: Any = Instance(service, release, version)
     app = _traced(app, service, version) if release in ("marks-span", "otel-bad") else app
     version = "" if release == "otel-bad" else version

@@ -22,6 +22,7 @@ def hop(node: str, service: str, port: str, callee: str, otlp: str = "") -> None
     """Serve `/MODE` by logging and calling `callee`. The last hop fails or blocks if asked to."""
     import uvicorn
 
+    logging.basicConfig()
     log, http = logging.getLogger(service), ssgovern.httpx.client()
 
     async def app(scope: Any, _receive: Any, send: Any) -> None:
@@ -33,7 +34,7 @@ def hop(node: str, service: str, port: str, callee: str, otlp: str = "") -> None
         if callee:
             await http.get(f"http://{callee}/ok")
             if path != "/ok":
-                await http.post(f"http://{callee}{path}")
+                await http.post(f"http://ann:hunter2@{callee}{path}?key=hunter2")
         elif path == "/fail":
             raise LookupError("out of stock")
         elif path == "/slow":

@@ -166,6 +166,14 @@ def test_unsampled_trouble_is_kept_with_its_relatives(shop: Reported) -> None:
     assert crash["attributes"]["exception.stacktrace"].endswith("LookupError: out of stock")
 
 
+def test_spans_have_no_query_and_no_credentials(shop: Reported) -> None:
+    """That holds for the span of a request and for those of its calls."""
+    path = "/query?served=hunter2"
+    trace_id = shop.call("orders", path, traceparent=sampled(), authorization="Bearer hunter2")
+    trace = shop.until(f"traces/{trace_id}", lambda found: len(found["spans"]) >= 5)
+    assert "hunter2" not in str(trace["spans"])
+
+
 def test_settings_change_without_a_restart(shop: Reported) -> None:
     """The configuration centre sets the level of logs and the share of traces, and resets them."""
 

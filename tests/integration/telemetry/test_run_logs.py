@@ -95,6 +95,38 @@ def test_every_line_arrives_once_and_in_order(node: Watched, tmp_path: Path) -> 
     assert (before[-2:], hit[0], after[-3:]) == ("99", ">", "101")
 
 
+MASKING = """
+import logging, sys, ssgovern.wsgi
+class Masking(logging.Formatter):
+    def format(self, record):
+        return super().format(record).replace("4111" * 4, "****")
+class Own(logging.Handler):
+    def emit(self, record):
+        print(self.format(record), flush=True)
+for name, handler in (("stock", logging.StreamHandler()), ("own", Own())):
+    handler.setFormatter(Masking("%(asctime)s %(levelname)s %(name)s %(message)s"))
+    logging.getLogger(name).addHandler(handler)
+app = ssgovern.wsgi.govern(lambda _, start: start("200 OK", []) and [], service="till")
+list(app({"REQUEST_METHOD": "GET", "PATH_INFO": "/"}, lambda *_: None))
+input()
+for name in ("stock", "own"):
+    logging.getLogger(name).error("card %s declined", "4111" * 4)
+"""
+
+
+def test_masked_lines_arrive_once_and_masked(node: Watched) -> None:
+    """The SDK sends the line of a handler that it can read, and the output has the other."""
+    with run(node.node.address, MASKING, stdin=subprocess.PIPE) as process:
+        wait_until(lambda: "till" in str(node.get("services")), lambda: node.get("services"))
+        process.communicate(b"\n", 60)
+    lines = [line for line in node.get("logs?limit=1000")["logs"] if "declined" in line["body"]]
+    assert sorted(line["body"].partition("ERROR ")[2] for line in lines) == [
+        "own card **** declined",
+        "stock card **** declined",
+    ]
+    assert "4111" * 4 not in str(lines)
+
+
 def test_a_terminal_stays_one_and_nothing_waits_for_a_collector() -> None:
     """Without any server, more output than all buffers hold reaches the terminal unchanged."""
     program = (

@@ -6,7 +6,6 @@ import gc
 import logging
 import os
 import re
-from collections.abc import Iterator
 from dataclasses import fields
 from pathlib import Path
 from typing import Any
@@ -23,13 +22,11 @@ from ssgovern.sdk.calls.records.counts import CALLEE_SIDE, REFUSED, CallSeries, 
 from ssgovern.sdk.calls.records.spans import RELATED_CALLS_MAX
 from ssgovern.sdk.calls.records.state import GovernorState, OpenBreaker
 from ssgovern.sdk.hooks.wsgi_middleware import serve
-from ssgovern.sdk.telemetry.logs import LogTap
 from ssgovern.sdk.telemetry.machine import MachineClaim, MachineSampler
 from ssgovern.sdk.telemetry.messages import Measurement
 from ssgovern.sdk.telemetry.process import ProcessSampler
 from ssgovern.sdk.telemetry.rule_samples import RuleSampler
 from ssgovern.sdk.telemetry.settings import (
-    LOGS_OFF,
     ReportSettings,
     read_environment,
     read_settings,
@@ -110,75 +107,6 @@ def test_a_wsgi_request_has_one_span(is_instrumented: bool) -> None:
 
     serve(ruled.guard, app, {"REQUEST_METHOD": "GET"}, lambda *_: None)
     assert (len(spans), ruled.counts.drain()[0].calls) == (0 if is_instrumented else 1, 1)
-
-
-# --- logs ----------------------------------------------------------------------------------
-
-
-@pytest.fixture
-def tap(monkeypatch: pytest.MonkeyPatch) -> Iterator[LogTap]:
-    # Set to itself, so that the wrapper is removed afterwards.
-    monkeypatch.setattr(logging.Logger, "callHandlers", logging.Logger.callHandlers)
-    root, tap = logging.getLogger(), LogTap()
-    level = root.level
-    root.setLevel(logging.WARNING)
-    tap.configure(logging.WARNING, 1.0)
-    yield tap
-    tap.configure(LOGS_OFF, 1.0)
-    root.setLevel(level)
-
-
-def bodies_in(tap: LogTap) -> list[str]:
-    return [each.body for each in tap.inbox.take()[0]]
-
-
-def test_the_tap_leaves_logging_as_it_was(tap: LogTap, capsys: pytest.CaptureFixture[str]) -> None:
-    """Warnings without a handler still reach stderr, and the root's level comes back."""
-    alone = logging.Logger("alone")
-    alone.warning("careful")
-    assert (capsys.readouterr().err, bodies_in(tap)) == ("careful\n", ["careful"])
-    for level, expected in ((logging.DEBUG, ["detail"]), (logging.WARNING, [])):
-        tap.configure(level, 1.0)
-        logging.getLogger("shop").debug("detail")
-        assert (bodies_in(tap), logging.getLogger().level) == (expected, level)
-
-
-def test_filters_apply_and_bad_records_do_no_harm(tap: LogTap) -> None:
-    """A handler's redaction shows in the copy; a record that cannot be formatted is counted."""
-    logger, handler = logging.Logger("shop"), logging.Handler()
-    handler.addFilter(lambda record: setattr(record, "msg", record.msg.replace("hunter2", "***")))
-    logger.addHandler(handler)
-    tap.accepts = lambda record: logger.error("from the filter") or "private" not in record.msg
-    logger.error("password hunter2")
-    logger.error("private")
-    logger.error("%d items", "many")
-    lines, dropped = tap.inbox.take()
-    assert ([each.body for each in lines], dropped) == (["password ***"], 1)
-
-
-def test_the_share_keeps_whole_requests_and_all_errors(tap: LogTap) -> None:
-    """The trace id decides, so that every service keeps the same requests."""
-    logger, ruled = logging.Logger("shop"), Ruled()
-    logger.addHandler(logging.NullHandler())
-    tap.configure(logging.WARNING, 0.5)
-    for digit, flags in (("1", "00"), ("e", "00"), ("f", "01")):
-        token = CURRENT.set(ruled.admit(traceparent=f"00-{digit * 32}-{'1' * 16}-{flags}").context)
-        logger.warning("warning %s", digit)
-        logger.error("error %s", digit)
-        CURRENT.reset(token)
-    assert bodies_in(tap) == ["warning 1", "error 1", "error e", "warning f", "error f"]
-
-
-def test_lines_that_opentelemetry_exports_are_left_to_it(tap: LogTap) -> None:
-    """Otherwise the collector would store them twice."""
-    from opentelemetry.sdk._logs import LoggingHandler
-
-    logger = logging.Logger("shop")
-    exporter = type("Quiet", (logging.NullHandler,), {"__module__": LoggingHandler.__module__})
-    logger.addHandler(exporter(logging.ERROR))
-    logger.warning("ours")
-    logger.error("theirs")
-    assert bodies_in(tap) == ["ours"]
 
 
 # --- samples -------------------------------------------------------------------------------
