@@ -86,6 +86,13 @@ public enum LibraryInternals {
       "slots.block.degrade.DegradeRuleManager currentProperty",
       "property.DynamicSentinelProperty value"),
 
+  /** Log4j does not tell how these appenders change and filter what they pass on. */
+  LOG4J_APPENDERS(
+      "log lines that pass a Rewrite or Async appender are sent without their text",
+      "org.apache.logging.log4j.core.appender.",
+      "AsyncAppender appenderRefs",
+      "rewrite.RewriteAppender appenderRefs rewritePolicy"),
+
   /** Dubbo has no method that returns its shutdown hook. */
   DUBBO_SHUTDOWN_HOOK(
       "Dubbo may stop before its running requests have ended",

@@ -10,7 +10,8 @@ import java.util.function.Supplier;
 import java.util.regex.Pattern;
 
 /**
- * Queues copies of the application's log lines, with their trace and lane. Mirrors the SDK's {@code
+ * Queues copies of the application's log lines, with their trace and lane. A copy has no message,
+ * exception or field that one of the application's appenders hides. Mirrors the SDK's {@code
  * telemetry/logs.py}.
  *
  * <p>No I/O. Safe for any thread.
@@ -77,7 +78,8 @@ public final class Lines {
       String logger,
       Supplier<String> message,
       Throwable thrown,
-      Map<String, String> extras) {
+      Map<String, String> extras,
+      Supplier<WrittenLine> ofAppenders) {
     Origin origin = ofThread.span == null && thrown != null ? raised.get(thrown) : null;
     origin = origin == null ? ofThread : origin;
     Trace span = origin.span == null ? recorder.foreign() : origin.span;
@@ -85,23 +87,36 @@ public final class Lines {
         severity < ERROR
             && (span == null || !span.isChosen)
             && (span == null ? recorder.runtime.random() : span.point()) >= share;
-    if (isLeftOut || !recorder.outbox.lines.admits()) {
+    if (isLeftOut) {
+      return;
+    }
+    WrittenLine written = ofAppenders.get();
+    if (!written.isAccepted() || !recorder.outbox.lines.admits()) {
       return;
     }
     Map<String, String> attributes = new LinkedHashMap<>();
     extras.entrySet().stream()
-        .filter(each -> each.getKey() != null)
+        .filter(field -> field.getKey() != null && field.getValue() != null)
         .limit(EXTRAS_MAX)
-        .forEach(each -> attributes.put(each.getKey(), text(each.getValue(), MESSAGE_CHARS_MAX)));
+        .filter(field -> written.showsField(field.getKey(), field.getValue()))
+        .forEach(
+            field -> attributes.put(field.getKey(), text(field.getValue(), MESSAGE_CHARS_MAX)));
     attributes.put("logger", logger);
     attributes.put("thread.name", Thread.currentThread().getName());
+    List<String> parts = new ArrayList<>();
+    causesOf(thrown).forEach(cause -> parts.add(headOf(cause)));
     if (thrown != null) {
       attributes.put("exception.type", thrown.getClass().getName());
+    }
+    if (thrown != null && parts.stream().allMatch(written::shows)) {
       attributes.put("exception.message", text(thrown.getMessage(), VALUE_CHARS_MAX));
       attributes.put("exception.stacktrace", stackTraceOf(thrown));
     }
+    parts.add(0, String.valueOf(message.get()));
     Proto line = new Proto().number(1, recorder.wallUs.getAsLong()).number(2, severity);
-    line.text(3, text(message.get(), VALUE_CHARS_MAX)).text(6, origin.lane).texts(7, attributes);
+    line.text(3, text(written.body(parts), VALUE_CHARS_MAX))
+        .text(6, origin.lane)
+        .texts(7, attributes);
     recorder.outbox.lines.add(11, span == null ? line : span.writeIds(line, 4));
   }
 
@@ -117,7 +132,7 @@ public final class Lines {
     for (int index = 0; index < causes.size(); index++) {
       final int end = (index + 1) * (VALUE_CHARS_MAX - MESSAGE_CHARS_MAX) / causes.size();
       all.append(index == 0 ? "" : "\nCaused by: ");
-      all.append(text(causes.get(index).toString(), MESSAGE_CHARS_MAX));
+      all.append(text(headOf(causes.get(index)), MESSAGE_CHARS_MAX));
       StackTraceElement[] frames = causes.get(index).getStackTrace();
       int shown = 0;
       for (; shown < frames.length && all.length() < end; shown++) {
@@ -126,6 +141,12 @@ public final class Lines {
       all.append(shown < frames.length ? "\n\t... " + (frames.length - shown) + " more" : "");
     }
     return all.toString();
+  }
+
+  /** As Logback and Log4j write it, which do not call {@code toString}. */
+  private static String headOf(Throwable thrown) {
+    String message = thrown.getMessage();
+    return thrown.getClass().getName() + (message == null ? "" : ": " + message);
   }
 
   private static List<Throwable> causesOf(Throwable thrown) {

@@ -11,6 +11,8 @@ import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.runtime.FakeRuntime;
+import java.io.PrintWriter;
+import java.io.StringWriter;
 import java.nio.ByteBuffer;
 import java.nio.charset.StandardCharsets;
 import java.util.ArrayList;
@@ -273,7 +275,14 @@ class RecordsTest {
 
   private void log(String text, Throwable thrown) {
     Lines.Origin none = new Lines.Origin(null, "");
-    recorder.lines.add(none, Lines.ERROR, "app", () -> text, thrown, Collections.emptyMap());
+    WrittenLine written = new WrittenLine();
+    StringWriter shown = new StringWriter().append(text);
+    if (thrown != null) {
+      thrown.printStackTrace(new PrintWriter(shown));
+    }
+    written.add(shown.toString());
+    recorder.lines.add(
+        none, Lines.ERROR, "app", () -> text, thrown, Collections.emptyMap(), () -> written);
   }
 
   @Test
