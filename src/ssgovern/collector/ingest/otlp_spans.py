@@ -1,7 +1,7 @@
 """Turns an OTLP request of spans into rows, and counts the calls that the spans describe.
 
-This is the collector's hot path: a span is stored as it arrived, and only the attributes that name
-its call are decoded.
+This is the collector's hot path: a span is stored as it arrived, apart from its secrets, and only
+the attributes that name its call are decoded.
 """
 
 from __future__ import annotations
@@ -46,6 +46,7 @@ from ssgovern.collector.ingest.fields import (
 )
 from ssgovern.collector.ingest.instance_names import marks_in, under_registered_id
 from ssgovern.collector.ingest.own_ports import calls_own_port
+from ssgovern.collector.ingest.redaction import redacted, signs_in
 from ssgovern.collector.ingest.span_groups import CallTraits, SpanGroup, group_spans
 from ssgovern.collector.ingest.span_table import SPAN, column_of
 from ssgovern.sdk.calls.records.counts import ABANDONED
@@ -101,11 +102,11 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
     digest.update(body)
     batch.receipt = digest.digest()[:16], 0
     views = decode(EncodedSpansView, body).resources
-    has_thresholds = b"ot=" in body
+    has_thresholds, signs = b"ot=" in body, signs_in(body)
     # Use `[:]`, because slicing is several times as fast as protobuf's iterator.
     for resource, view in zip(whole[:], views[:], strict=True):
         batch.check_groups(len(scopes := view.scopes))
-        of_scopes = [scope.spans for scope in scopes[:]]
+        of_scopes: list[Sequence[bytes]] = [scope.spans for scope in scopes[:]]
         count = sum(map(len, of_scopes))
         if not count:
             continue
@@ -115,6 +116,8 @@ def read_spans(body: bytes, namespace: str, batch: TelemetryBatch, book: Address
             # least two bytes, so a smaller request cannot have too many of them.
             if len(body) > 2 * limits.TELEMETRY_ATTRIBUTES_MAX:
                 _check_attributes(resource, batch)
+            if signs:
+                of_scopes = [redacted(spans[:], signs) for spans in of_scopes]
             encodings = [each for spans in of_scopes for each in spans[:]]
             emitter, counted = under_registered_id(emitter, book, batch, marks_in(body, encodings))
             names = [each.scope.name for each in resource.scope_spans[:]]
