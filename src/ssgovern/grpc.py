@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 
+from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.exchange import AnyRegistry
 from ssgovern.sdk.hooks.libraries import require
 
@@ -82,13 +83,15 @@ def interceptor(
     service: str,
     group: str = DEFAULT_GROUP,
     labels: Mapping[str, str] | None = None,
+    edge: bool | None = None,
 ) -> grpc.aio.ServerInterceptor:
     """Return an interceptor that applies a service's limits and context in a `grpc.aio` server.
 
     It does not register the server. `labels` are facts about this process, such as its version,
-    that rules can match.
+    that rules can match. `edge` is as in `asgi.govern`.
     """
-    return AioServerInterceptor(_identified(registry, service, group, labels), service, group)
+    governor = _identified(registry, service, group, labels)
+    return AioServerInterceptor(governor, service, group, ClaimPolicy(edge))
 
 
 def blocking_interceptor(
@@ -97,9 +100,11 @@ def blocking_interceptor(
     service: str,
     group: str = DEFAULT_GROUP,
     labels: Mapping[str, str] | None = None,
+    edge: bool | None = None,
 ) -> grpc.ServerInterceptor:
     """Like `interceptor`, but for a blocking server."""
-    return BlockingServerInterceptor(_identified(registry, service, group, labels), service, group)
+    governor = _identified(registry, service, group, labels)
+    return BlockingServerInterceptor(governor, service, group, ClaimPolicy(edge))
 
 
 def _identified(

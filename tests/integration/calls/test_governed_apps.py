@@ -250,26 +250,24 @@ def test_a_body_that_django_reads_as_empty_is_reported_once() -> None:
 
 @pytest.mark.parametrize("interface", ["asgi", "wsgi"])
 @pytest.mark.parametrize("options", [{}, {"edge": True}, {"edge": False}], ids=str)
-def test_an_outside_user_chooses_no_lane_unnoticed(
+def test_an_edge_ignores_the_claims_of_a_direct_request(
     rules_node: Any,
     interface: str,
     options: dict[str, bool],
     monkeypatch: pytest.MonkeyPatch,
-    caplog: pytest.LogCaptureFixture,
 ) -> None:
-    """An edge ignores the claim. A service that has not said what it is warns once."""
+    """Other services believe a request from a private address that no proxy has forwarded."""
     monkeypatch.delenv("SS_GOVERN_OFFLINE")
     app: Any = FastAPI() if interface == "asgi" else flask.Flask(__name__)
     app.get("/")(lambda: ssgovern.current_lane() + ssgovern.current_caller())
     govern = getattr(ssgovern, interface).govern
     app = govern(app, service="web", addresses=rules_node.address, **options)
     client = TestClient(app) if interface == "asgi" else app.test_client()
-    for headers, claimed, warnings in (
-        ({"baggage": "a=b"}, "", 0),
-        (GRAY | {"ssg-caller": "shop"}, "grayshop", 0),
-        (GRAY, "gray", 1),
-        ({"service-lane": "gray"}, "gray", 1),
+    for headers, claimed in (
+        ({"baggage": "a=b"}, ""),
+        (GRAY | {"ssg-caller": "shop"}, "grayshop"),
+        (GRAY, "gray"),
+        ({"service-lane": "gray"}, "gray"),
     ):
         believed = client.get("/", headers=headers).text.strip('"')
         assert believed == ("" if options.get("edge") else claimed)
-        assert caplog.text.count("edge=True") == (0 if options else warnings)

@@ -22,6 +22,7 @@ from ssgovern.gateway.envoy.trust import write_trust
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.records.state import ServedPlace
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.hooks.claims import edge_in_environment
 from ssgovern.sdk.rules.enforcers.reports import reported_by
 from ssgovern.sdk.rules.language import roles
 
@@ -58,6 +59,7 @@ async def agent_for(
     """Run the agent during the block. Raises ConfigError."""
     ports, service = plan.ports, plan.key.service
     has_inbound = ports is not None and ports.inbound is not None
+    is_edge = edge_in_environment()
     # A node keeps one list of features for a client, so it must name the gaps of both proxies.
     features = [*reported_by("sidecar", serves=service if has_inbound else "")] if ports else []
     features += reported_by("grpc") if plan.has_xds else ()
@@ -81,7 +83,9 @@ async def agent_for(
             inbound = [ports.inbound[:2]] if ports.inbound else []
             await agent.start_envoy(envoy, [("127.0.0.1", ports.outbound), *inbound])
             layout = SidecarLayout(*ports, directory.learning_socket)
-            sidecar = replace(proxy, kind="sidecar", has_inbound=has_inbound, trust=trust)
+            sidecar = replace(
+                proxy, kind="sidecar", has_inbound=has_inbound, is_edge=is_edge, trust=trust
+            )
             steering = await agent.steer(sidecar, layout, plan.place)
             agent.stack.callback((await layout.serve_learning(steering)).close)
         if plan.has_xds:

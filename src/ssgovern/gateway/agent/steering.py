@@ -199,6 +199,11 @@ class Steering:
 
     def _step(self, now_s: float) -> bool:
         """Give the server what has changed. Return False if there is no first configuration yet."""
+        cluster_id = self._context.registry.capability("rules").watches.cluster_id()
+        if cluster_id != self.compiler.cluster_id:
+            self.compiler.cluster_id = cluster_id
+            self.guard, self._is_stale = self.compiler.guard(self.rules), True
+            self._dirty |= dict.fromkeys(self.callees)
         dirty, self._dirty = self._dirty, {}
         rerouted = [
             followed

@@ -45,12 +45,14 @@ from ssgovern.gateway.compiling.model import (
     ProxyIdentity,
     Resource,
     SharedLimit,
+    extension,
 )
 from ssgovern.gateway.compiling.proxyless import fault_filter, grpc_listener, grpc_routes
 from ssgovern.gateway.compiling.routes import EnvoyRoutes, RouteList, entrances_at
 from ssgovern.model import Instance
 from ssgovern.model.instance import for_http
 from ssgovern.sdk.calls.context import CallerIdentity, write_labels
+from ssgovern.sdk.calls.membership import MEMBER_HEADER, member_key
 from ssgovern.sdk.calls.plans import labels_read_by_callee
 from ssgovern.sdk.rules.enforcers.reports import gaps_of
 from ssgovern.sdk.rules.language.model import Rule, RuleSet
@@ -64,6 +66,7 @@ TABLE: Resource = {"max_direct_response_body_size_bytes": 4 * RULE_DOCUMENT_BYTE
 """Fields that every route table with compiled hosts needs."""
 RETRIED_BODY_BYTES_MAX = 16 << 20
 """Envoy keeps this much of a request's body, to send it again. A longer one gets no retry."""
+_CLAIMS = "ssg-claims"
 _SACRIFICES = {"breakers": "breaker", "calls": "call", "routes": "route", "switches": "switch"}
 """The kinds of rule that are left out, one after the other, while there are too many routes."""
 
@@ -73,6 +76,8 @@ class RuleCompiler:
 
     def __init__(self, proxy: ProxyIdentity) -> None:
         self.proxy = proxy
+        self.cluster_id = b""
+        """The source of members' keys. After it changes, everything must be compiled again."""
         self._pool = FilterPool()
         self.counted: dict[str, tuple[str, Rule]] = {}
         """The called service and the rule behind each name of statistics; "" is the own service.
@@ -83,7 +88,8 @@ class RuleCompiler:
     def http_filters(self) -> list[Resource]:
         """Return the filters that a listener needs after authentication and before its router."""
         scripts = facts_filter(OWN_FACTS), facts_filter(CALLEE_FACTS)
-        return [*scripts, *self._pool.filters(), fault_filter()]
+        claims = [facts_filter(_CLAIMS, "claims.lua")] if self.proxy.has_inbound else []
+        return [*claims, *scripts, *self._pool.filters(), fault_filter()]
 
     def extensions(self) -> dict[str, Resource]:
         """Return the ECDS resources of those filters, by name."""
@@ -139,8 +145,13 @@ class RuleCompiler:
         own = self._obeyed(each for each in rules.limits if each.at == "callee")
         filters, shared = compile_limits("@own", own, facts)
         self.counted |= {counted_as("@own", each): ("", each) for each in own}
+        settings = self._pool.assign(None, filters) | facts.settings()
+        if self.proxy.has_inbound and self.proxy.is_edge is not False:
+            key = member_key(self.cluster_id, self.proxy.service)
+            context = {"key": key, "is_edge": bool(self.proxy.is_edge)}
+            settings[_CLAIMS] = extension("filters.http.lua.v3.LuaPerRoute", filter_context=context)
         table = {
-            "typed_per_filter_config": self._pool.assign(None, filters) | facts.settings(),
+            "typed_per_filter_config": settings,
             "request_headers_to_remove": facts.headers(),
         }
         return CompiledGuard(
@@ -204,6 +215,7 @@ class RuleCompiler:
         claims = {
             "ssg-caller": CallerIdentity(proxy.service).header[1],
             "ssg-labels": write_labels(proxy.labels, labels_read_by_callee(rules.limits)),
+            MEMBER_HEADER: member_key(self.cluster_id, name),
         }
         host = {
             "routes": routes.routes,

@@ -26,9 +26,9 @@ CALLEE_FACTS, OWN_FACTS = "ssg-facts", "ssg-own-facts"
 
 
 @cache
-def facts_filter(name: str) -> Resource:
-    """Return the filter that runs the script."""
-    script = files("ssgovern.gateway.compiling").joinpath("facts.lua").read_text("utf-8")
+def facts_filter(name: str, file: str = "facts.lua") -> Resource:
+    """Return the filter that runs a script."""
+    script = files("ssgovern.gateway.compiling").joinpath(file).read_text("utf-8")
     settings = extension("filters.http.lua.v3.Lua", default_source_code={"inline_string": script})
     return {"name": name, "disabled": True, "typed_config": settings}
 

@@ -27,6 +27,7 @@ from ssgovern.sdk.calls.circuit_breakers import (
 from ssgovern.sdk.calls.context import CURRENT, TraceParent
 from ssgovern.sdk.calls.limiters.limited_request import GovernedFacts, LimitedRequest
 from ssgovern.sdk.calls.limiters.limiting import Ticket
+from ssgovern.sdk.calls.membership import MEMBER_HEADER, member_key
 from ssgovern.sdk.calls.names import NameForm
 from ssgovern.sdk.calls.plans import (
     ANYWHERE,
@@ -506,6 +507,8 @@ class GovernedCall(LimitedRequest):
         headers = [("traceparent", self._traceparent or self._start_trace())]
         if self._identity.name:
             headers.append(self._identity.header)
+        if key := member_key(self._runtime.cluster_id(), self._target.name):
+            headers.append((MEMBER_HEADER, key))
         if self._waits_s is not None:
             left_ms = floor(self._waits_s * 1000.0 + _ROUNDING_MS)
             headers.append(("ssg-timeout", str(max(1, min(left_ms, _TIMEOUT_MS_MAX)))))

@@ -39,6 +39,7 @@ CARRIED = frozenset(
         "service-lane",
         "ssg-caller",
         "ssg-labels",
+        "ssg-member",
         "ssg-timeout",
         "ssg-attempt",
         *XID_HEADERS,

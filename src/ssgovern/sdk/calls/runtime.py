@@ -40,5 +40,7 @@ class GovernorRuntime:
     identity: CallerIdentity = ANONYMOUS
     """The identity used for calls that are made while no request is being served."""
     zone: str = ""
+    cluster_id: Callable[[], bytes] = bytes
+    """Returns the id from which members' keys derive; empty while it is not known."""
     has_no_proxies: bool = False
     """Whether the program has stated that no reverse proxy is in front of it."""

@@ -8,7 +8,7 @@ request's lane and trace, but they no longer count against concurrency limits.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Iterable, MutableMapping
+from collections.abc import Awaitable, Callable, MutableMapping
 from typing import Any, TypeAlias
 
 from ssgovern.sdk.calls.context import (
@@ -17,7 +17,6 @@ from ssgovern.sdk.calls.context import (
     note_raised,
 )
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
-from ssgovern.sdk.calls.limiters.limited_request import GovernedFacts
 from ssgovern.sdk.calls.limiters.waiting import wait
 from ssgovern.sdk.calls.records.counts import MARK_HEADER
 from ssgovern.sdk.calls.refusal import CallRefusal
@@ -140,22 +139,26 @@ class _AsgiSocket(_AsgiRequest):
         super().end(status)
 
 
-def admit_request(
-    guard: ServiceGuard,
-    request: GovernedFacts,
-    headers: Iterable[tuple[bytes, bytes]],
-    claims: ClaimPolicy,
-    is_free: bool = False,
-) -> Admission:
-    """Read the caller's context from a request's ASGI headers, and ask the guard to admit it."""
+def _believed(
+    guard: ServiceGuard, request: _AsgiRequest, claims: ClaimPolicy, scope: Scope
+) -> dict[str, str]:
+    """Return the headers of the request's context, and remove the others from `scope`."""
     carried: dict[str, str] = {}
-    for raw_name, raw_value in headers:
+    for raw_name, raw_value in scope.get("headers", ()):
         if raw_name in CARRIED_RAW:
             name, value = CARRIED_RAW[raw_name], raw_value.decode("latin-1")
             carried[name] = f"{carried[name]},{value}" if name in carried else value
-    if carried and (claims.is_edge or "ssg-caller" not in carried):
-        carried = claims.believed(carried)
-    return Admission(guard, request, carried, is_free)
+    if not carried or claims.is_member(guard, carried):
+        return carried
+    peer = client[0] if (client := scope.get("client")) else ""
+    believed = claims.believed(carried, peer, request.header, scope.get("http_version", ""))
+    if believed is not carried:
+        # OpenTelemetry, or a handler that forwards its headers, would pass a claim on.
+        scope["headers"] = [
+            *(header for header in scope["headers"] if header[0] not in CARRIED_RAW),
+            *((name.encode(), value.encode("latin-1")) for name, value in believed.items()),
+        ]
+    return believed
 
 
 async def serve(
@@ -168,10 +171,10 @@ async def serve(
         receive = socket.receive
     else:
         request = _AsgiRequest(scope, send, served.proxies)
-    headers = scope.get("headers", ())
     guard = await served.governor.load_guard(served.name, group=served.group)
     is_free = request.method == "OPTIONS" and cors.is_free(app, request)
-    request.admission = admission = admit_request(guard, request, headers, served.claims, is_free)
+    carried = _believed(guard, request, served.claims, scope)
+    request.admission = admission = Admission(guard, request, carried, is_free)
     admission.has_other_span = served.has_other_spans
     token = CURRENT.set(admission.context)
     try:

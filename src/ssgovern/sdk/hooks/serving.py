@@ -45,7 +45,10 @@ class Options(Connecting, Place, total=False):
     proxies: Sequence[str]
     """The addresses or networks of reverse proxies whose `X-Forwarded-For` names the client."""
     edge: bool
-    """Whether outside users reach the service, so that no request may choose its lane or caller."""
+    """True believes the lane and caller only of governed callers, and False those of any request.
+
+    By default, other requests are believed unless they come from a proxy or a public address.
+    """
 
 
 class ServedService:
@@ -60,10 +63,8 @@ class ServedService:
         self.proxies = TrustedProxies(proxies) if (proxies := options.get("proxies")) else None
         self.is_offline = registry is None and is_offline()
         """If true, nothing is registered."""
-        edge = place.pop("edge", False if self.is_offline else None)
-        if not isinstance(edge, bool | None):
-            raise TypeError(f"edge must be True or False, not {edge!r}")
-        self.claims = ClaimPolicy(name, edge)
+        place.pop("edge", None)
+        self.claims = ClaimPolicy(options.get("edge"))
         middleware = getattr(_django_settings(), "MIDDLEWARE", None) or ()
         self.has_other_spans = any(str(each).startswith("opentelemetry.") for each in middleware)
         """Whether OpenTelemetry's middleware for Django records a span for each request. That span

@@ -129,8 +129,15 @@ def serve(
     if proxies is not None:
         request.ip = proxies.client(request.ip, request.header("x-forwarded-for"))
     carried = {name: environ[variable] for name, variable in _CARRIED if variable in environ}
-    if carried and claims is not None and (claims.is_edge or "ssg-caller" not in carried):
-        carried = claims.believed(carried)
+    if carried and claims is not None and not claims.is_member(guard, carried):
+        version = environ.get("SERVER_PROTOCOL", "").removeprefix("HTTP/")
+        believed = claims.believed(carried, environ.get("REMOTE_ADDR", ""), request.header, version)
+        if believed is not carried:
+            # OpenTelemetry, or a handler that forwards its headers, would pass a claim on.
+            for name in carried:
+                environ.pop(_variable(name), None)
+            environ.update({_variable(name): value for name, value in believed.items()})
+            carried = believed
     is_free = request.method == "OPTIONS" and cors.is_free(app, request, environ)
     request.admission = admission = Admission(guard, request, carried, is_free)
     admission.has_other_span = has_other_span

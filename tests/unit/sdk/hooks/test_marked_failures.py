@@ -55,7 +55,7 @@ def _fastapi(core: Ruled, path: str) -> httpx.Response:
     served: Any = SimpleNamespace(
         governor=SimpleNamespace(load_guard=load_guard), name="", group=""
     )
-    served.proxies, served.claims, served.has_other_spans = None, ClaimPolicy("", False), False
+    served.proxies, served.claims, served.has_other_spans = None, ClaimPolicy(), False
     transport = httpx.ASGITransport(lambda *call: asgi_middleware.serve(served, app, *call))
     return asyncio.run(httpx.AsyncClient(transport=transport).get(f"http://orders{path}"))
 

@@ -262,6 +262,7 @@ class FollowedService(Body):
 
     service: str
     own: bool
+    cluster_key: str = Field(description="the source of the header `ssg-member`; keep it private")
     tag: str = Field(description="send it as `applied` once calls obey this; valid on any node")
     problem: str | None = Field(description="why the service cannot be followed; keep its last")
     instances: list[FollowedInstance]

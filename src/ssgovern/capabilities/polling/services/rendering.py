@@ -56,13 +56,16 @@ class ServiceRendering:
         "whole",
     )
 
-    def __init__(self, name: str, variant: Variant, problem: str | None = None) -> None:
+    def __init__(
+        self, name: str, variant: Variant, problem: str | None = None, cluster_key: str = ""
+    ) -> None:
         self.tag = ""
         """A digest of the rest of `whole`, so it is the same on every node."""
         self.whole = b""
         """The service as a `FollowedService`."""
         self._variant = variant
-        self._head = b'{"service":%b,"own":%b' % (to_json(name), to_json(variant.own))
+        head = to_json(name), to_json(variant.own), to_json(cluster_key)
+        self._head = b'{"service":%b,"own":%b,"cluster_key":%b' % head
         self._problem = to_json(problem)
         self._rules: model.RuleSet | None = None
         self._rules_json = b""

@@ -22,6 +22,7 @@ from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.model import DEFAULT_GROUP, Instance, LogPosition, ServiceKey
 from ssgovern.model.restores import awaits_owners
 from ssgovern.model.topics import split_group
+from ssgovern.sdk.calls.membership import cluster_key
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.calls.subscriptions.pairing import RulePairing
 from ssgovern.sdk.client.following.documents import ReceivedDocument
@@ -128,7 +129,9 @@ class SharedService(SharedCopy):
         """Return the newest revision as JSON."""
         found = self._renderings.get(variant)
         if found is None:
-            found = self._renderings[variant] = ServiceRendering(self.key.service, variant)
+            key = cluster_key(self.context.relay.capability("rules").watches.cluster_id())
+            found = ServiceRendering(self.key.service, variant, cluster_key=key)
+            self._renderings[variant] = found
         found.update(revision.rules, revision.listed)
         return found
 

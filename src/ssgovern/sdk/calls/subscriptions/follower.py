@@ -113,6 +113,7 @@ class ServiceFollower:
     async def _run(self) -> None:
         subject = self.subject
         self._watches = self._registry.capability("rules").watches
+        subject.runtime.cluster_id = self._watches.cluster_id
         feed = RuleFeed(
             self._registry,
             self.key,

@@ -147,7 +147,7 @@ class Watches:
         self._falling_back: asyncio.TimerHandle | None = None
         self._keeping_old: dict[ServiceKey, asyncio.TimerHandle] = {}
         """For each view that keeps instances from before a restore, the timer that drops them."""
-        self._cluster_id = b""
+        self._cluster_id = self._cached_cluster_id = b""
         self._closed: SsGovernError | None = None
 
     def __repr__(self) -> str:
@@ -158,6 +158,10 @@ class Watches:
         before the first watch opens.
         """
         self._host = host
+
+    def cluster_id(self) -> bytes:
+        """Return the id that a node has sent, or else the disk cache's. Safe in any thread."""
+        return self._cluster_id or self._cached_cluster_id
 
     @property
     def obstacle(self) -> str:
@@ -352,6 +356,7 @@ class Watches:
             same = not self._cluster_id or kept.cluster_id == self._cluster_id
             entry.view.restore(kept.position if same else ORIGIN, kept.documents)
             entry.cluster_id = kept.cluster_id
+            self._cached_cluster_id = self._cached_cluster_id or kept.cluster_id
             entry.kept = True
             watch.stale_since_ms = min(kept.written_at_ms, watch.stale_since_ms or 0)
 

@@ -16,6 +16,7 @@ from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.limiters.waiting import wait, wait_blocking
 from ssgovern.sdk.calls.records.counts import CLOSED_STATUS
+from ssgovern.sdk.hooks.claims import ClaimPolicy
 from ssgovern.sdk.hooks.facts import LazyFacts, joined
 from ssgovern.sdk.hooks.rpc.statuses import code_of, status_of
 
@@ -51,7 +52,8 @@ class _IncomingRpc(LazyFacts):
 class _RpcGate:
     """Wraps handlers of every style: functions, generators, and their asynchronous forms."""
 
-    def __init__(self, governor: Governor, service: str, group: str) -> None:
+    def __init__(self, governor: Governor, service: str, group: str, claims: ClaimPolicy) -> None:
+        self._claims = claims
         self._governor = governor
         self._service = service
         self._group = group
@@ -139,6 +141,8 @@ class _RpcGate:
     ) -> Iterator[Admission]:
         request = _IncomingRpc(path, context)
         carried = {key: request.header(key) or "" for key, _ in request.metadata if key in CARRIED}
+        if carried and not self._claims.is_member(guard, carried):
+            carried = self._claims.believed(carried, request.ip, request.header, "2")
         left_s = context.time_remaining()
         if left_s is not None and left_s < _NO_DEADLINE_S:
             carried.setdefault("ssg-timeout", str(max(0, int(left_s * 1000))))
