@@ -22,11 +22,14 @@ from installers.spring import RELEASES
 from support.certificates import Papers
 from support.clusters import Cluster, is_whole, until_status
 from support.forked import run_forked
+from support.ingresses import CLAIMS, INGRESSES, ingress
 from support.ports import free_port
 from support.processes import NodeProcess
 from support.proxies import Traffic, get
 from support.roles import documented_grants, token_with
 from support.waiting import wait_until
+
+import ssgovern
 
 pytestmark = [needs_spring, pytest.mark.timeout(900)]
 
@@ -78,7 +81,7 @@ def test_each_client_obeys_lanes_and_switches(spring: SpringSite, release: str) 
 )
 def test_spring_cloud_gateway_assigns_lanes(spring: SpringSite, release: str, main: str) -> None:
     """At the edge, rules put a request into a lane, and its own claim does not."""
-    settings = "spring.application.name=edge", "ssgovern.trust-lane=false"
+    settings = ("spring.application.name=edge",)
     # A route for all paths would also forward the Web MVC server's error page.
     paths = f"{routes_of(release, main)}[0].predicates[0]=Path=/,/no"
     edge = spring.probe(release, main, *route_to_stock(release, main), paths, *settings)
@@ -92,6 +95,37 @@ def test_spring_cloud_gateway_assigns_lanes(spring: SpringSite, release: str, ma
     assert get(port, "/no")[0] >= 500
     spring.site.apply(route % "otherwise: any")
     assert get(port, "/no") == _BASE
+
+
+@pytest.mark.parametrize(
+    ("release", "main", "strategy"),
+    [
+        ("boot2", "Clients", "none"),
+        ("boot3", "Clients", "native"),
+        ("boot4", "Clients", "framework"),
+        ("boot3", "Edge", "framework"),
+    ],
+)
+def test_only_members_keep_their_lane_behind_an_ingress(
+    spring: SpringSite, release: str, main: str, strategy: str, tmp_path: Path
+) -> None:
+    """That also holds if Spring or Tomcat consumes the proxy's headers."""
+    service, path = f"behind-{release}-{main.lower()}", "/feign/stock"
+    settings = [f"spring.application.name={service}", f"server.forward-headers-strategy={strategy}"]
+    if main == "Edge":
+        settings, path = [*settings, *route_to_stock(release, main)], "/"
+    port = spring.probe(release, main, *settings).registered().port
+    assert get(port, path, **CLAIMS) == (_BASE if main == "Edge" else _GRAY)
+    for name in list(INGRESSES)[:-1]:
+        with ingress(name, port, tmp_path) as outside:
+            assert get(outside, path, **CLAIMS) == _BASE, name
+    with (
+        ssgovern.blocking.connect(spring.site.node.address) as registry,
+        ssgovern.httpx.blocking_client(registry, timeout=60) as member,
+        ssgovern.lane("gray"),
+    ):
+        answer = member.get(f"http://{service}{path}", headers={"x-forwarded-for": "203.0.113.9"})
+    assert (answer.status_code, answer.text) == _GRAY
 
 
 @pytest.mark.parametrize("release", ["boot2", "boot3"])

@@ -37,7 +37,7 @@ _EVERYWHERE = (
     "management.endpoint.health.probes.enabled=true",
     "spring.cloud.inetutils.ignored-interfaces=.*",
 )
-_ADDED_TO_CALLS = {"ssg-caller", "ssg-timeout", "traceparent"}
+_ADDED_TO_CALLS = {"ssg-caller", "ssg-member", "ssg-timeout", "traceparent"}
 
 
 class Field:

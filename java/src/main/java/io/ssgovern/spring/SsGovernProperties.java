@@ -80,8 +80,11 @@ public final class SsGovernProperties {
    */
   private final Duration drainPause;
 
-  /** Whether a request may name its own lane. Turn it off at the edge. */
-  private final boolean trustLane;
+  /**
+   * Whether a request that no governed caller has sent may name its lane and caller. If it is not
+   * set, it may unless it reaches a gateway, or comes from a proxy or a public address.
+   */
+  private final Boolean trustLane;
 
   /** Whether call rules set the time-outs and retries of calls, instead of Spring's settings. */
   private final boolean timeoutsAndRetries;
@@ -126,7 +129,7 @@ public final class SsGovernProperties {
       @DefaultValue("15s") Duration ttl,
       @DefaultValue("15s") Duration drainTimeout,
       @DefaultValue("1s") Duration drainPause,
-      @DefaultValue("true") boolean trustLane,
+      Boolean trustLane,
       @DefaultValue("false") boolean timeoutsAndRetries,
       String tlsCa,
       String cacheDir,
@@ -232,7 +235,8 @@ public final class SsGovernProperties {
     return drainPause;
   }
 
-  public boolean trustLane() {
+  /** Returns null unless it is set. */
+  public Boolean trustLane() {
     return trustLane;
   }
 

@@ -101,15 +101,11 @@ class ConditionsTest {
     new WebApplicationContextRunner()
         .withConfiguration(starter)
         .withPropertyValues(settings)
-        .withPropertyValues("ssgovern.trust-lane=false")
-        .run(
-            has(
-                JAVAX + "ServletHook " + JAVAX + "UntrustedLaneFilter",
-                "WebFluxHook UntrustedLaneHandler"));
+        .run(has(JAVAX + "ServletHook " + JAVAX + "ClaimFilter", "WebFluxHook ClaimHandler"));
     new ReactiveWebApplicationContextRunner()
         .withConfiguration(starter)
         .withPropertyValues(settings)
-        .run(has("WebFluxHook", JAVAX + "ServletHook UntrustedLaneHandler"));
+        .run(has("WebFluxHook ClaimHandler", JAVAX + "ServletHook"));
   }
 
   @Test

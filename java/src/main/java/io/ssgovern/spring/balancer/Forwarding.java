@@ -1,6 +1,7 @@
 package io.ssgovern.spring.balancer;
 
 import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.calls.Membership;
 import io.ssgovern.spring.rules.Facts;
 import java.util.ArrayList;
 import java.util.Arrays;
@@ -15,7 +16,7 @@ import org.springframework.http.HttpHeaders;
 /** Rewrites the headers in which a request describes itself, because gateways forward them all. */
 public final class Forwarding {
   private static final List<String> REPLACED =
-      Arrays.asList("baggage", "service-lane", "ssg-caller", "ssg-labels");
+      Arrays.asList("baggage", "service-lane", "ssg-caller", "ssg-labels", Membership.HEADER);
 
   private Forwarding() {}
 
@@ -32,12 +33,10 @@ public final class Forwarding {
     return headers;
   }
 
-  /** Returns the values of a header without any claim of a lane. */
-  public static List<String> withoutLane(String name, List<String> values) {
-    if ("service-lane".equalsIgnoreCase(name)) {
-      return Collections.emptyList();
-    } else if (!"baggage".equalsIgnoreCase(name)) {
-      return values;
+  /** Returns the values of a header without any claim of a lane or a caller. */
+  public static List<String> withoutClaims(String name, List<String> values) {
+    if (!"baggage".equalsIgnoreCase(name)) {
+      return REPLACED.contains(name.toLowerCase(Locale.ROOT)) ? Collections.emptyList() : values;
     }
     String others =
         Stream.of(String.join(",", values).split(","))

@@ -128,6 +128,8 @@ public final class Target {
 
   public final Rules rules;
   public final List<Instance> instances;
+  public final Membership membership;
+  private final String memberKey;
   private final Json source;
   private final Map<String, List<Instance>> members = new HashMap<>();
   private final List<Instance> baseline;
@@ -146,6 +148,8 @@ public final class Target {
 
   private Target(Json service, long nowMs, List<Instance> instances) {
     source = service;
+    membership = new Membership(service.text("cluster_key"));
+    memberKey = membership.keyOf(service.text("service"));
     this.instances = instances;
     rules = new Rules(service.get("rules"), nowMs);
     for (Instance each : only(instances, Target::hasLane)) {
@@ -181,10 +185,9 @@ public final class Target {
   }
 
   /** Returns the context of a request that arrives at this service, which is the caller's own. */
-  public CallContext admit(
-      Caller own, Facts.Message request, boolean trustsLane, DoubleSupplier random) {
+  public CallContext admit(Caller own, Facts.Message request, DoubleSupplier random) {
     CallContext context = CallContext.of(request);
-    if (trustsLane && !context.lane.isEmpty()) {
+    if (!context.lane.isEmpty()) {
       return context;
     }
     return rules.lanes.isEmpty()
@@ -253,6 +256,7 @@ public final class Target {
   private Map<String, String> headers(Caller caller, CallContext context, Facts.Message call) {
     Map<String, String> headers = new LinkedHashMap<>();
     headers.put("ssg-caller", caller.header);
+    headers.put(Membership.HEADER, memberKey);
     headers.put("service-lane", context.lane);
     if (!context.lane.isEmpty() || !context.baggage.isEmpty()) {
       headers.put("baggage", context.baggageWith(call.header("baggage")));

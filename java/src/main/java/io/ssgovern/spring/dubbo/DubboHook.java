@@ -1,7 +1,9 @@
 package io.ssgovern.spring.dubbo;
 
 import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.balancer.Forwarding;
 import io.ssgovern.spring.calls.CallContext;
+import io.ssgovern.spring.calls.Membership;
 import io.ssgovern.spring.calls.Target;
 import io.ssgovern.spring.internals.LibraryInternals;
 import io.ssgovern.spring.nodes.Follower;
@@ -10,6 +12,7 @@ import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.registry.Shutdown;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Rules;
+import io.ssgovern.spring.servers.ClaimPolicy;
 import io.ssgovern.spring.servers.IncomingRequest;
 import io.ssgovern.spring.servers.ServerHook;
 import io.ssgovern.spring.threads.CallContextHolder;
@@ -50,6 +53,7 @@ public final class DubboHook extends ServerHook
 
   private final ApplicationContext context;
   private final Follower follower;
+  private final ClaimPolicy claims;
   private final AtomicInteger running = new AtomicInteger();
   private volatile boolean hasServed;
 
@@ -61,7 +65,8 @@ public final class DubboHook extends ServerHook
       Follower follower,
       Registrar registrar,
       SsGovernProperties settings) {
-    super(follower, registrar, settings);
+    super(follower, registrar);
+    claims = new ClaimPolicy(follower, settings);
     this.context = context;
     this.follower = follower;
     follower.features.add("dubbo-lanes");
@@ -100,7 +105,11 @@ public final class DubboHook extends ServerHook
   /** Serves a request in its lane, and counts it until it has a result. */
   public Result serve(Invoker<?> provider, Invocation request) {
     String peer = RpcContext.getServiceContext().getRemoteHost();
-    Facts.Message message = messageOf(peer == null ? "" : peer, name -> headerOf(request, name));
+    Function<String, String> claimed = name -> headerOf(request, name);
+    Facts.Message message =
+        messageOf(
+            peer == null ? "" : peer,
+            claims.rejects(claimed, peer, () -> "") ? withoutClaims(claimed) : claimed);
     IncomingRequest incoming =
         arrive(
             message, DubboCalls.named(message, provider, request), DubboCalls.isBuiltIn(provider));
@@ -122,6 +131,10 @@ public final class DubboHook extends ServerHook
   /** Sends one attempt of a call through the limits and breakers of the provider's application. */
   Result call(Invoker<?> provider, Invocation call) {
     String service = provider.getUrl().getRemoteApplication();
+    replace(
+        call,
+        Membership.HEADER,
+        service == null ? "" : follower.own.now().membership.keyOf(service));
     if (!follower.features.isFull
         || Facts.present(service) == null
         || DubboCalls.isBuiltIn(provider)) {
@@ -144,6 +157,16 @@ public final class DubboHook extends ServerHook
           call.put(HAS_OUR_TRACE, true);
         });
     return DubboCalls.send(follower.follow(service), facts, record, provider, call);
+  }
+
+  private static Function<String, String> withoutClaims(Function<String, String> claimed) {
+    return name -> {
+      String value = claimed.apply(name);
+      return value == null
+          ? null
+          : Facts.present(
+              String.join(",", Forwarding.withoutClaims(name, Collections.singletonList(value))));
+    };
   }
 
   private String headerOf(Invocation request, String name) {

@@ -53,7 +53,6 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   /** An overloaded node lets no lease expire, and each retry costs it a connection. */
   private static final long OVERLOADED_RETRY_FACTOR = 6;
 
-
   /**
    * No instance has this id, so its drain shows whether a drain is allowed, and changes nothing.
    */
@@ -145,7 +144,6 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
 
   private void start(Environment environment) {
     LegacySettings.warnings(context).forEach(LOG::warn);
-    SettingWarnings.ofGateway(environment).forEach(LOG::warn);
     SettingWarnings.warnings(environment).forEach(LOG::warn);
     if (!settings.register() || !environment.getProperty(AUTOMATIC, Boolean.class, true)) {
       return;

@@ -1,7 +1,6 @@
 package io.ssgovern.spring.servers;
 
 import io.ssgovern.spring.CallRefusedException;
-import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
@@ -40,11 +39,10 @@ abstract class HttpHook extends ServerHook {
   HttpHook(
       Follower follower,
       Registrar registrar,
-      SsGovernProperties settings,
       Environment environment,
       RefusalHandlers handlers,
       FailurePolicy failures) {
-    super(follower, registrar, settings);
+    super(follower, registrar);
     this.handlers = handlers;
     service = follower.caller.name;
     this.failures = failures;

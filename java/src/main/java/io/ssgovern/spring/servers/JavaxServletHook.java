@@ -1,6 +1,5 @@
 package io.ssgovern.spring.servers;
 
-import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
@@ -30,11 +29,10 @@ final class JavaxServletHook extends HttpHook implements Filter {
   JavaxServletHook(
       Follower follower,
       Registrar registrar,
-      SsGovernProperties settings,
       Environment environment,
       RefusalHandlers handlers,
       FailurePolicy failures) {
-    super(follower, registrar, settings, environment, handlers, failures);
+    super(follower, registrar, environment, handlers, failures);
   }
 
   @Override

@@ -77,17 +77,15 @@ public class ServerConfiguration {
     ServletHook ssGovernServletHook(
         Follower follower,
         Registrar registrar,
-        SsGovernProperties settings,
         Environment environment,
         RefusalHandlers handlers,
         FailurePolicy failures) {
-      return new ServletHook(follower, registrar, settings, environment, handlers, failures);
+      return new ServletHook(follower, registrar, environment, handlers, failures);
     }
 
     @Bean
-    @ConditionalOnFeature(Feature.UNTRUSTED_LANES)
-    UntrustedLaneFilter ssGovernUntrustedLaneFilter() {
-      return new UntrustedLaneFilter();
+    ClaimFilter ssGovernClaimFilter(Follower follower, SsGovernProperties settings) {
+      return new ClaimFilter(new ClaimPolicy(follower, settings));
     }
   }
 
@@ -99,17 +97,15 @@ public class ServerConfiguration {
     JavaxServletHook ssGovernJavaxServletHook(
         Follower follower,
         Registrar registrar,
-        SsGovernProperties settings,
         Environment environment,
         RefusalHandlers handlers,
         FailurePolicy failures) {
-      return new JavaxServletHook(follower, registrar, settings, environment, handlers, failures);
+      return new JavaxServletHook(follower, registrar, environment, handlers, failures);
     }
 
     @Bean
-    @ConditionalOnFeature(Feature.UNTRUSTED_LANES)
-    JavaxUntrustedLaneFilter ssGovernJavaxUntrustedLaneFilter() {
-      return new JavaxUntrustedLaneFilter();
+    JavaxClaimFilter ssGovernJavaxClaimFilter(Follower follower, SsGovernProperties settings) {
+      return new JavaxClaimFilter(new ClaimPolicy(follower, settings));
     }
   }
 
@@ -120,11 +116,10 @@ public class ServerConfiguration {
     WebFluxHook ssGovernWebFluxHook(
         Follower follower,
         Registrar registrar,
-        SsGovernProperties settings,
         Environment environment,
         RefusalHandlers handlers,
         FailurePolicy failures) {
-      return new WebFluxHook(follower, registrar, settings, environment, handlers, failures);
+      return new WebFluxHook(follower, registrar, environment, handlers, failures);
     }
 
     @Bean
@@ -134,9 +129,8 @@ public class ServerConfiguration {
     }
 
     @Bean
-    @ConditionalOnFeature(Feature.UNTRUSTED_LANES)
-    UntrustedLaneHandler ssGovernUntrustedLaneHandler() {
-      return new UntrustedLaneHandler();
+    ClaimHandler ssGovernClaimHandler(Follower follower, SsGovernProperties settings) {
+      return new ClaimHandler(new ClaimPolicy(follower, settings));
     }
   }
 }

@@ -1,6 +1,5 @@
 package io.ssgovern.spring.servers;
 
-import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.Guard;
 import io.ssgovern.spring.calls.Target;
@@ -18,13 +17,11 @@ public abstract class ServerHook {
 
   private final Follower follower;
   private final Registrar registrar;
-  private final boolean trustsLane;
 
   /** Spring calls this through each server's hook. */
-  protected ServerHook(Follower follower, Registrar registrar, SsGovernProperties settings) {
+  protected ServerHook(Follower follower, Registrar registrar) {
     this.registrar = registrar;
     this.follower = follower;
-    this.trustsLane = settings.trustLane();
   }
 
   /**
@@ -38,8 +35,7 @@ public abstract class ServerHook {
   protected final IncomingRequest arrive(
       Facts.Message request, Facts.Message named, boolean isBuiltIn) {
     TracingAgent.markRequest(registrar.registeredId, follower.recorder.isOn());
-    CallContext context =
-        follower.own.now().admit(follower.caller, request, trustsLane, Target.RANDOM);
+    CallContext context = follower.own.now().admit(follower.caller, request, Target.RANDOM);
     if (isBuiltIn) {
       return new IncomingRequest(context, null, ServedCall.NONE);
     }

@@ -1,7 +1,6 @@
 package io.ssgovern.spring.servers;
 
 import io.ssgovern.spring.CallRefusedException;
-import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.GuardedCall;
@@ -37,11 +36,10 @@ final class WebFluxHook extends HttpHook implements WebFilter {
   WebFluxHook(
       Follower follower,
       Registrar registrar,
-      SsGovernProperties settings,
       Environment environment,
       RefusalHandlers handlers,
       FailurePolicy failures) {
-    super(follower, registrar, settings, environment, handlers, failures);
+    super(follower, registrar, environment, handlers, failures);
   }
 
   @Override

@@ -20,8 +20,7 @@ public @interface ConditionalOnFeature {
   enum Feature {
     FULL_MODE("ssgovern.mode=full"),
     MARKED_FAILURES("ssgovern.mode=full without ssgovern.failures.enabled=false"),
-    TIMEOUTS_AND_RETRIES("ssgovern.mode=full or ssgovern.timeouts-and-retries=true"),
-    UNTRUSTED_LANES("ssgovern.trust-lane=false");
+    TIMEOUTS_AND_RETRIES("ssgovern.mode=full or ssgovern.timeouts-and-retries=true");
 
     final String settings;
 

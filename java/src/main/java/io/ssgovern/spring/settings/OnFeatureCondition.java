@@ -3,7 +3,6 @@ package io.ssgovern.spring.settings;
 import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import org.springframework.boot.autoconfigure.condition.ConditionOutcome;
 import org.springframework.boot.autoconfigure.condition.SpringBootCondition;
-import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.context.annotation.ConditionContext;
 import org.springframework.core.env.Environment;
 import org.springframework.core.type.AnnotatedTypeMetadata;
@@ -21,9 +20,7 @@ final class OnFeatureCondition extends SpringBootCondition {
   }
 
   private static boolean isOn(Feature feature, Environment environment) {
-    if (feature == Feature.UNTRUSTED_LANES) {
-      return !Binder.get(environment).bind(Settings.TRUST_LANE, Boolean.class).orElse(true);
-    } else if (feature == Feature.MARKED_FAILURES) {
+    if (feature == Feature.MARKED_FAILURES) {
       return isOn(Feature.FULL_MODE, environment) && Settings.marksFailures(environment);
     }
     return feature == Feature.FULL_MODE

@@ -2,7 +2,6 @@ package io.ssgovern.spring.settings;
 
 import io.ssgovern.spring.SsGovernProperties;
 import java.util.ArrayList;
-import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
 import java.util.Set;
@@ -54,16 +53,6 @@ public final class SettingWarnings {
     boolean needsMode =
         name.matches("ssgovern[.](report|failures)[.].*") && !Settings.isFull(environment);
     return needsMode ? " without ssgovern.mode=full" : "";
-  }
-
-  /** Returns a warning if a gateway trusts the lanes of its users only by default. */
-  public static List<String> ofGateway(Environment environment) {
-    if (!Libraries.isGateway() || Settings.isSet(environment, Settings.TRUST_LANE)) {
-      return Collections.emptyList();
-    }
-    return Collections.singletonList(
-        "every user of this gateway can choose a lane with a header: set ssgovern.trust-lane to"
-            + " false, or to true if only your own programs reach it");
   }
 
   /** Sentinel and OpenTelemetry each have a namespace of their own, which is default if unset. */

@@ -18,7 +18,6 @@ import org.springframework.core.env.Environment;
 public final class Settings {
   public static final String AUTO_SETUP = "ssgovern.auto-setup";
   public static final String TIMEOUTS_AND_RETRIES = "ssgovern.timeouts-and-retries";
-  public static final String TRUST_LANE = "ssgovern.trust-lane";
 
   /** The settings under {@code ssgovern.report}. */
   public static final List<String> OF_REPORTS =

@@ -48,9 +48,6 @@ public final class AutoSetup
     }
     Map<String, Object> derived = new LinkedHashMap<>(LegacySettings.adopted(environment));
     derived.putAll(AlibabaSettings.adopted(environment));
-    if (Libraries.isGateway() && !Settings.isSet(environment, Settings.TRUST_LANE)) {
-      derived.put(Settings.TRUST_LANE, "false");
-    }
     environment.getPropertySources().addLast(new MapPropertySource(Settings.AUTO_SETUP, derived));
     if (ClassUtils.isPresent(Libraries.DUBBO_3, null)
         && !Settings.isSet(environment, DUBBO_LABELS)) {

@@ -60,7 +60,7 @@ class VectorsTest {
     Callee callee = new Callee(runtime.guard(Guard.Place.OUTGOING, target.rules));
     for (Json each : scene.get("cases").list(one -> one)) {
       DoubleSupplier random = () -> each.number("random");
-      CallContext context = target.admit(caller, message(each.get("served")), true, random);
+      CallContext context = target.admit(caller, message(each.get("served")), random);
       Attempts call = new Attempts("orders", null);
       runtime.random = each.number("random");
       Target.Decision decision = target.decide(caller, context, message(each.get("call")), random);
@@ -97,7 +97,7 @@ class VectorsTest {
       CallContext context =
           each.get("served").isNull()
               ? CallContext.NONE
-              : target.admit(caller, message(each.get("served")), true, random);
+              : target.admit(caller, message(each.get("served")), random);
       check(each, target.decide(caller, context, message(each.get("call")), random));
     }
   }

@@ -56,18 +56,15 @@ class AutoSetupTest extends Fixture {
     assertEquals(50, settings.weight());
     assertEquals("new", settings.zone());
     assertEquals(Json.object("teamName", "a", "lane", "new"), settings.metadata());
-    assertFalse(settings.trustLane());
     assertEquals("[]", SettingWarnings.warnings(context.getEnvironment()).toString());
     assertFalse(LegacySettings.warnings(context).toString().contains("group"));
   }
 
   @Test
-  void withoutThePropertyNothingChangesAndGatewaysWarn() {
+  void withoutThePropertyNothingChanges() {
     start(NACOS + "group", "shop");
     SsGovernProperties settings = context.getBean(SsGovernProperties.class);
     assertEquals("default", settings.group());
-    assertTrue(settings.trustLane());
-    assertEquals(1, SettingWarnings.ofGateway(context.getEnvironment()).size());
   }
 
   @ParameterizedTest
@@ -98,13 +95,6 @@ class AutoSetupTest extends Fixture {
     start(
         Settings.AUTO_SETUP, true, "dubbo.registry.group", "shop", "dubbo.registry.address", given);
     assertEquals(expected, context.getEnvironment().getProperty("dubbo.registry.address"));
-  }
-
-  @Test
-  void statedTrustStaysAndEndsTheWarning() {
-    start(Settings.AUTO_SETUP, true, Settings.TRUST_LANE, true);
-    assertTrue(context.getBean(SsGovernProperties.class).trustLane());
-    assertEquals(0, SettingWarnings.ofGateway(context.getEnvironment()).size());
   }
 
   @ParameterizedTest

@@ -10,37 +10,53 @@ import javax.servlet.Filter;
 import javax.servlet.FilterChain;
 import javax.servlet.ServletException;
 import javax.servlet.ServletRequest;
+import javax.servlet.ServletRequestWrapper;
 import javax.servlet.ServletResponse;
 import javax.servlet.http.HttpServletRequest;
 import javax.servlet.http.HttpServletRequestWrapper;
 import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
 
-/** Removes a servlet request's claim of a lane under Spring 5, which has no Web MVC gateway. */
+/** Removes an outside user's lane and caller under Spring 5, which has no Web MVC gateway. */
 @Order(Ordered.HIGHEST_PRECEDENCE)
-final class JavaxUntrustedLaneFilter implements Filter {
+final class JavaxClaimFilter implements Filter {
+  private final ClaimPolicy claims;
+
+  JavaxClaimFilter(ClaimPolicy claims) {
+    this.claims = claims;
+  }
+
   @Override
   public void doFilter(ServletRequest request, ServletResponse response, FilterChain chain)
       throws ServletException, IOException {
     HttpServletRequest own = (HttpServletRequest) request;
-    boolean mayClaim = own.getHeader("baggage") != null || own.getHeader("service-lane") != null;
+    // Spring's ForwardedHeaderFilter hides the proxy's headers, and believes a forged address.
+    ServletRequest inner = own;
+    while (inner instanceof ServletRequestWrapper) {
+      inner = ((ServletRequestWrapper) inner).getRequest();
+    }
+    HttpServletRequest received = (HttpServletRequest) inner;
+    if (!claims.rejects(received::getHeader, received.getRemoteAddr(), received::getProtocol)) {
+      chain.doFilter(own, response);
+      return;
+    }
     Runnable restore = TracingAgent.hideLane();
     try {
-      chain.doFilter(mayClaim ? new WithoutLane(own) : own, response);
+      chain.doFilter(new WithoutClaims(own), response);
     } finally {
       restore.run();
     }
   }
 
-  private static final class WithoutLane extends HttpServletRequestWrapper {
-    WithoutLane(HttpServletRequest request) {
+  private static final class WithoutClaims extends HttpServletRequestWrapper {
+    WithoutClaims(HttpServletRequest request) {
       super(request);
     }
 
     @Override
     public Enumeration<String> getHeaders(String name) {
       List<String> values = Collections.list(super.getHeaders(name));
-      return Collections.enumeration(Forwarding.withoutLane(name, values));
+      return Collections.enumeration(Forwarding.withoutClaims(name, values));
     }
 
     @Override

@@ -4,6 +4,8 @@ import io.ssgovern.spring.balancer.Forwarding;
 import io.ssgovern.spring.tracing.TracingAgent;
 import jakarta.servlet.FilterChain;
 import jakarta.servlet.ServletException;
+import jakarta.servlet.ServletRequest;
+import jakarta.servlet.ServletRequestWrapper;
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletRequestWrapper;
 import jakarta.servlet.http.HttpServletResponse;
@@ -15,9 +17,15 @@ import org.springframework.core.Ordered;
 import org.springframework.core.annotation.Order;
 import org.springframework.web.filter.OncePerRequestFilter;
 
-/** Removes a servlet request's claim of a lane before a tracing library can pass it on. */
+/** Removes an outside user's lane and caller before a tracing library can pass them on. */
 @Order(Ordered.HIGHEST_PRECEDENCE)
-final class UntrustedLaneFilter extends OncePerRequestFilter {
+final class ClaimFilter extends OncePerRequestFilter {
+  private final ClaimPolicy claims;
+
+  ClaimFilter(ClaimPolicy claims) {
+    this.claims = claims;
+  }
+
   /** A gateway's route for all paths also forwards the dispatch to the error page. */
   @Override
   protected boolean shouldNotFilterErrorDispatch() {
@@ -33,24 +41,33 @@ final class UntrustedLaneFilter extends OncePerRequestFilter {
   protected void doFilterInternal(
       HttpServletRequest own, HttpServletResponse response, FilterChain chain)
       throws ServletException, IOException {
-    boolean mayClaim = own.getHeader("baggage") != null || own.getHeader("service-lane") != null;
+    // Spring's ForwardedHeaderFilter hides the proxy's headers, and believes a forged address.
+    ServletRequest inner = own;
+    while (inner instanceof ServletRequestWrapper) {
+      inner = ((ServletRequestWrapper) inner).getRequest();
+    }
+    HttpServletRequest received = (HttpServletRequest) inner;
+    if (!claims.rejects(received::getHeader, received.getRemoteAddr(), received::getProtocol)) {
+      chain.doFilter(own, response);
+      return;
+    }
     Runnable restore = TracingAgent.hideLane();
     try {
-      chain.doFilter(mayClaim ? new WithoutLane(own) : own, response);
+      chain.doFilter(new WithoutClaims(own), response);
     } finally {
       restore.run();
     }
   }
 
-  private static final class WithoutLane extends HttpServletRequestWrapper {
-    WithoutLane(HttpServletRequest request) {
+  private static final class WithoutClaims extends HttpServletRequestWrapper {
+    WithoutClaims(HttpServletRequest request) {
       super(request);
     }
 
     @Override
     public Enumeration<String> getHeaders(String name) {
       List<String> values = Collections.list(super.getHeaders(name));
-      return Collections.enumeration(Forwarding.withoutLane(name, values));
+      return Collections.enumeration(Forwarding.withoutClaims(name, values));
     }
 
     @Override
