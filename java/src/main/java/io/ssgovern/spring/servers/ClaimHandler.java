@@ -25,7 +25,7 @@ final class ClaimHandler implements HttpHandlerDecoratorFactory {
   /** Null without Reactor Netty. Spring's own request does not name its version of HTTP. */
   private static final Method VERSION =
       ClassUtils.isPresent(NETTY, null)
-          ? ClassUtils.getMethod(ClassUtils.resolveClassName(NETTY, null), "version")
+          ? ClassUtils.getMethodIfAvailable(ClassUtils.resolveClassName(NETTY, null), "version")
           : null;
 
   private final ClaimPolicy claims;
