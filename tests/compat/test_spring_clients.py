@@ -116,9 +116,11 @@ def test_only_members_keep_their_lane_behind_an_ingress(
         settings, path = [*settings, *route_to_stock(release, main)], "/"
     port = spring.probe(release, main, *settings).registered().port
     assert get(port, path, **CLAIMS) == (_BASE if main == "Edge" else _GRAY)
+    # Tomcat replaces the header by the user's address, so here the user needs a public one.
+    user = {"x-forwarded-for": "203.0.113.9"} if strategy == "native" else {}
     for name in list(INGRESSES)[:-1]:
         with ingress(name, port, tmp_path) as outside:
-            assert get(outside, path, **CLAIMS) == _BASE, name
+            assert get(outside, path, **CLAIMS, **user) == _BASE, name
     with (
         ssgovern.blocking.connect(spring.site.node.address) as registry,
         ssgovern.httpx.blocking_client(registry, timeout=60) as member,

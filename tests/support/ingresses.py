@@ -17,7 +17,8 @@ from support.waiting import wait_until
 CLAIMS = {"service-lane": "gray", "baggage": "a=1,ssg.lane=gray", "ssg-caller": "admin"}
 INGRESSES = {
     "nginx": "",
-    "nginx forwarding": "proxy_http_version 1.1; proxy_set_header X-Forwarded-For $remote_addr;",
+    "nginx forwarding": "proxy_http_version 1.1;"
+    " proxy_set_header X-Forwarded-For $proxy_add_x_forwarded_for;",
     "nginx real-ip": "proxy_http_version 1.1; proxy_set_header X-Real-IP $remote_addr;",
     "haproxy forwarding": "option forwardfor",
     "haproxy": "",

@@ -16,6 +16,7 @@ from support.proxies import get, running_site
 from support.waiting import wait_until
 
 import ssgovern
+from ssgovern.sdk.calls.governor import governor_of
 
 FORWARDED = {"x-forwarded-for": "203.0.113.9"}
 BELIEVED, IGNORED = ["gray", "admin", "a=1,ssg.lane=gray"], ["", "", "a=1"]
@@ -104,7 +105,8 @@ def served(request, start):
 
 def call(site, service, **options):
     """Call as a service that copies X-Forwarded-For, as many do."""
-    with ssgovern.blocking.connect(site.node.address, client_name="web", **options) as registry:
+    with ssgovern.blocking.connect(site.node.address, **options) as registry:
+        governor_of(registry).identify("web")
         if not options:
             wait_until(lambda: bool(registry.get(service)))
         with ssgovern.httpx.blocking_client(registry) as client, ssgovern.lane("gray"):
