@@ -235,6 +235,9 @@ PARTS: dict[str, Message] = {
     "config-publish-request-forwarded": pb.PublishConfigRequest(
         item=KEY, version=pb.ConfigVersion(credential="user:ann")
     ),
+    "config-version-accepted": pb.ConfigVersion(accepted=["open-entry", "switch-off"]),
+    "config-hazard": pb.ConfigWarning(code="switch-off", needs_acceptance=True),
+    "config-proposal-makes-public": pb.ConfigProposal(makes_public=True),
     "config-publish-request-approved": pb.PublishConfigRequest(item=KEY, approved=True),
     "record-config-purged": pb.ConfigEntry(purged=pb.ConfigPurged(item=KEY, before=299)),
     "config-purge-response": pb.PurgeConfigResponse(versions=98, oldest=299),

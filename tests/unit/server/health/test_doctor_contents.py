@@ -96,10 +96,11 @@ def test_gateways(
     """Only entries need a follower, and every follower must obey."""
     listed = [Canned(name=DocumentName("pay", kind))]
     monkeypatch.setattr(RuleStore, "listed", AsyncMock(return_value=listed))
+    monkeypatch.setattr(RuleStore, "get", AsyncMock(return_value=Canned(compiled=b"")))
     monkeypatch.setattr(rules, "unenforced", AsyncMock(return_value=[]))
     registry = Mock()
     registry.services = AsyncMock(return_value=[])
     registry.configuration.groups = AsyncMock(return_value=["default"])
-    followers = Canned(subscribers=[Canned(rejection=each) for each in rejections])
+    followers = Canned(subscribers=[Canned(rejection=each, features=()) for each in rejections])
     registry.configuration.followers = AsyncMock(return_value=followers)
     assert said(rules.check, registry) == expected
