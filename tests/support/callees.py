@@ -95,7 +95,9 @@ class _Handler(BaseHTTPRequestHandler):
         if mode == "hang":
             callee.go.wait(PATIENCE_S)
         self.close_connection = mode in ("reset", "half")
-        if self.path.endswith("/stream"):
+        if self.path.endswith("/moved"):
+            self.wfile.write(b"HTTP/1.1 307 X\r\nLocation: /post\r\nContent-Length: 1\r\n\r\nx")
+        elif self.path.endswith("/stream"):
             self.wfile.write(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n1\r\na\r\n")
             callee.go.wait(PATIENCE_S)
             self.wfile.write(b"" if mode == "half" else b"1\r\nb\r\n0\r\n\r\n")
@@ -186,7 +188,7 @@ class Face:
 
 
 def _method(path: str) -> str:
-    return "POST" if path == "/post" else "GET"
+    return "POST" if path in ("/post", "/moved") else "GET"
 
 
 async def _produced(chunks: list[bytes]) -> Any:

@@ -82,11 +82,26 @@ def test_a_transaction_sees_its_failed_calls(
     """A service's failure undoes it, and that of a host which gets no xid does not."""
     other, callee = scene.callee("other", 503, is_registered=False), scene.callee("v1")
     scene.rules(call=f"{{{IN_TURN}}}")
-    with registry.transaction(on_failed_call="undo"):
+    with registry.transaction():
         assert (scene.call()[0], scene.face.call(f"127.0.0.1:{other.port}")[0]) == (200, 503)
     callee.mode = 503
-    with pytest.raises(ssgovern.Refused, match="503"), registry.transaction(on_failed_call="undo"):
+    with pytest.raises(ssgovern.Refused, match="503"), registry.transaction():
         scene.call()
+    with registry.transaction(on_failed_call="commit") as xid:
+        assert scene.call()[0] == 503
+    assert registry.transaction_outcome(xid).committed
+
+
+@only(HTTP)
+def test_a_transaction_commits_after_a_redirect_only_if_it_was_followed(
+    scene: Scene, registry: ssgovern.blocking.Registry
+) -> None:
+    """Some libraries follow a 307 by default, and others return it."""
+    callee = scene.callee("v1")
+    scene.rules(call=f"{{{IN_TURN}}}")
+    with suppress(ssgovern.Refused), registry.transaction() as xid:
+        scene.call("/moved", body=b"17")
+    assert registry.transaction_outcome(xid).committed == (callee.seen[-1].path == "/post")
 
 
 def test_other_hosts_are_untouched(scene: Scene) -> None:

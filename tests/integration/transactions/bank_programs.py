@@ -152,7 +152,7 @@ async def teller(nodes: str, url: str, queue: str) -> None:
 
     async def tcc(*moves: Any) -> bool:
         here, there = random.sample(moves, 2)
-        async with registry.transaction("transfer", timeout=TIMEOUT_S):
+        async with registry.transaction("transfer", timeout=TIMEOUT_S, on_failed_call="commit"):
             with suppress(Refused):
                 await accounts.join(here)
             # Only a failure before the join leaves no trace in the transaction.

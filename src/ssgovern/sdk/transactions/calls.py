@@ -89,9 +89,9 @@ class TransactionCalls(RegistryBase):
         transaction, the block is a part of that one: its end commits nothing, and an exception
         undoes the whole.
 
-        `on_failed_call` decides whether to "undo" or "commit" if a governed call has failed and the
-        block went on. Without it, the block commits with a warning, unless it has repeated a write
-        that may have joined.
+        A governed call that fails undoes the transaction too, even if the block goes on. With
+        `on_failed_call="commit"`, the block's calls are optional. A nested block inherits that
+        choice, unless it passes "undo".
         """
         from ssgovern.sdk.transactions.sync_adapter import directly
 

@@ -1,12 +1,11 @@
 """Judges the governed calls of a transaction's block, of whose failures the nodes know nothing.
 
 A call that fails before its callee joins leaves a branch out. A call that fails afterwards, and is
-repeated, adds its branch twice.
+repeated, adds its branch twice. So a later success never makes up for a failure.
 """
 
 from __future__ import annotations
 
-import logging
 from typing import TYPE_CHECKING
 
 from ssgovern.sdk.transactions.values import OnFailedCall, Refused
@@ -14,9 +13,9 @@ from ssgovern.sdk.transactions.values import OnFailedCall, Refused
 if TYPE_CHECKING:
     from ssgovern.sdk.transactions.context import CallOutcome
 
-_logger = logging.getLogger("ssgovern.transactions")
 _READS = ("GET", "HEAD", "OPTIONS")
-_NEVER_ARRIVED = ("unsent", "connect", "refused")
+_SEND_AGAIN = (307, 308)
+"""FastAPI and Flask answer so if a path lacks its final slash, and httpx does not follow."""
 
 
 class FailedCalls:
@@ -24,41 +23,33 @@ class FailedCalls:
 
     def __init__(self, choice: OnFailedCall | None) -> None:
         self._choice = choice
-        self._failure = self._repeated = ""
-        self._in_doubt: dict[tuple[str, str, str], CallOutcome] = {}
-        """The failed writes whose callee may have joined."""
+        self._failure = ""
+        self._redirected: dict[tuple[str, str], str] = {}
+        """By service and method, the writes that must be sent again and have not been."""
 
     def on_outcome(self, call: CallOutcome) -> None:
-        """Record the result of a call."""
-        key, is_write = (call.service, call.method, call.path), call.method not in _READS
-        name = f"{call.method} {call.route} of {call.service}"
-        has_arrived = call.error not in _NEVER_ARRIVED
-        first = self._in_doubt.get(key, call)
-        # Concurrent calls are no repeats, and neither is a stream's second report.
-        if has_arrived and call.started_s > first.started_s and call.started_s >= first.ended_s:
-            self._repeated = name
-        is_broken = bool(call.error) or not 0 < call.status < 500
-        if is_broken or (call.status >= 400 and (is_write or call.status != 404)):
-            cause = call.error or call.status or "cancelled"
-            self._failure = self._failure or f"the call {name} failed ({cause})"
-        if is_broken and is_write and has_arrived:
-            self._in_doubt.setdefault(key, call)
+        """Record the result of a call. A client that follows a redirect makes another call."""
+        name = f"the call {call.method} {call.route} of {call.service}"
+        self._redirected.pop((call.service, call.method), None)
+        if cause := _cause_of_failure(call):
+            self._failure = self._failure or f"{name} failed ({cause})"
+        elif call.status in _SEND_AGAIN and call.method not in _READS:
+            unfollowed = f"{name} got a redirect ({call.status}) that was not followed"
+            self._redirected[call.service, call.method] = unfollowed
 
     def check(self, xid: str) -> None:
         """Raise Refused if the block, which has ended without an exception, must not commit."""
-        if not self._failure or self._choice == "commit":
-            return
-        if self._choice == "undo":
-            raise Refused(f"transaction {xid} was undone: {self._failure}")
-        if self._repeated:
-            raise Refused(
-                f"transaction {xid} was undone: the call {self._repeated} was repeated after a"
-                " failure, and may have joined twice. Repeat the whole block instead, or pass"
-                ' on_failed_call="commit" if that call never joins'
+        failure = self._failure or next(iter(self._redirected.copy().values()), "")
+        if failure and self._choice != "commit":
+            refusal = Refused(f"transaction {xid} was undone: {failure}")
+            refusal.add_note(
+                'if the call is optional, put it in a nested `transaction(on_failed_call="commit")`'
             )
-        _logger.warning(
-            'transaction %s goes on to commit although %s: pass on_failed_call="undo" to'
-            ' `transaction`, or "commit" if the call is optional',
-            xid,
-            self._failure,
-        )
+            raise refusal
+
+
+def _cause_of_failure(call: CallOutcome) -> str:
+    if call.error or not call.status:
+        return call.error or "cancelled"
+    is_empty_read = call.status == 404 and call.method in _READS
+    return str(call.status) if call.status >= 400 and not is_empty_read else ""

@@ -27,7 +27,7 @@ def test_a_repeated_call_is_not_confirmed_twice(outcome: Any) -> None:
                     ruled.call({"*": each}, method="POST", path="/hold")
                     ruled.now_s += 1
 
-        with pytest.raises(Refused, match="POST /hold of orders was repeated"):
+        with pytest.raises(Refused, match="POST /hold of orders failed"):
             await buy()
         assert shop.effects == ["do money"] * 2 + ["undo money"] * 2
 
@@ -35,28 +35,27 @@ def test_a_repeated_call_is_not_confirmed_twice(outcome: Any) -> None:
 
 
 @pytest.mark.parametrize(
-    ("choice", "method", "outcomes", "ending", "warnings"),
+    ("choice", "method", "outcomes", "ending"),
     [
-        (None, "POST", [200, 200], "confirm", 0),
-        (None, "GET", [404], "confirm", 0),
-        (None, "POST", [500], "confirm", 1),
-        (None, "POST", ["connect", 200], "confirm", 1),
-        (None, "GET", ["timeout", 200], "confirm", 1),
-        ("commit", "POST", ["timeout", 200], "confirm", 0),
-        ("undo", "POST", [200], "confirm", 0),
-        ("undo", "POST", [403], "undo", 0),
-        ("undo", "GET", ["connect"], "undo", 0),
+        (None, "POST", [200, 200], "confirm"),
+        (None, "GET", [404], "confirm"),
+        (None, "POST", [303], "confirm"),
+        (None, "POST", [307, 200], "confirm"),
+        (None, "POST", [200, 307], "undo"),
+        (None, "POST", [404], "undo"),
+        (None, "POST", [500], "undo"),
+        (None, "POST", ["connect", 200], "undo"),
+        (None, "GET", ["timeout", 200], "undo"),
+        ("commit", "POST", ["timeout", 200], "confirm"),
+        ("undo", "POST", [200], "confirm"),
+        ("undo", "POST", [403], "undo"),
+        ("undo", "GET", ["connect"], "undo"),
     ],
 )
-def test_a_failed_call_is_never_passed_over_in_silence(
-    choice: Any,
-    method: str,
-    outcomes: list[Any],
-    ending: str,
-    warnings: int,
-    caplog: pytest.LogCaptureFixture,
+def test_a_failed_call_undoes_the_transaction(
+    choice: Any, method: str, outcomes: list[Any], ending: str
 ) -> None:
-    """The block does what `on_failed_call` says, and warns if that is not given."""
+    """Only `on_failed_call="commit"` lets the block commit after one."""
 
     @in_a_shop
     async def run(shop: Shop) -> None:
@@ -64,35 +63,36 @@ def test_a_failed_call_is_never_passed_over_in_silence(
         with suppress(Refused):
             async with shop.registry.transaction(**options):
                 await shop.stock.join(1)
-                for each in outcomes:
-                    ruled.call({"*": each}, method=method)
+                for outcome in outcomes:
+                    ruled.call({"*": outcome}, method=method)
                     ruled.now_s += 1
         assert shop.effects == ["do stock", f"{ending} stock"]
 
     run()
-    assert caplog.text.count("on_failed_call") == warnings
 
 
 @in_a_shop
 async def test_a_nested_block_inherits_the_choice_or_makes_its_own(shop: Shop) -> None:
-    async def buy(inner: Any) -> None:
+    async def buy(outer: Any, inner: Any) -> None:
         async with (
-            shop.registry.transaction(on_failed_call="undo"),
+            shop.registry.transaction(on_failed_call=outer),
             shop.registry.transaction(on_failed_call=inner),
         ):
             assert Ruled(instances=()).call() == "!empty"
 
-    await buy("commit")
-    with pytest.raises(Refused, match="of orders failed"):
-        await buy(None)
+    await buy(None, "commit")
+    await buy("commit", None)
+    for outer, inner in ((None, None), ("undo", None), ("commit", "undo")):
+        with pytest.raises(Refused, match="of orders failed"):
+            await buy(outer, inner)
     with pytest.raises(InvalidArgumentError, match="on_failed_call"):
-        await buy("ignore")
+        await buy(None, "ignore")
 
 
 @in_a_shop
 async def test_a_failure_counts_before_its_body_is_read(shop: Shop) -> None:
     async def buy() -> None:
-        async with shop.registry.transaction(on_failed_call="undo"):
+        async with shop.registry.transaction():
             call = Ruled().begin("POST")
             call.answered(500)
             call.streams()
