@@ -700,9 +700,8 @@ class GovernedCall(LimitedRequest):
         report, target, facts = self._context.on_call_outcome, self._target, self._facts
         if report is not None and not target.is_outside:
             error = self._error if self.refusal is None else "unsent"
-            call = target.name, facts.method, facts.rpc or facts.path, self._route
-            times = self._started_s, self._runtime.clock()
-            report(contexts.CallOutcome(*call, self._status, error, *times))
+            call = target.name, facts.method, self._route
+            report(contexts.CallOutcome(*call, self._status, error, self._is_marked))
 
     def _end_unanswered(self, now_s: float) -> int:
         """End a call that was refused, failed or was cancelled; return its status class."""

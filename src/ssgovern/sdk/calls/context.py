@@ -107,12 +107,10 @@ class CallOutcome(NamedTuple):
 
     service: str
     method: str
-    path: str
     route: str
     status: int
     error: str
-    started_s: float
-    ended_s: float
+    is_marked: bool
 
 
 class CallContext:

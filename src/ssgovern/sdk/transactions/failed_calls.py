@@ -51,5 +51,7 @@ class FailedCalls:
 def _cause_of_failure(call: CallOutcome) -> str:
     if call.error or not call.status:
         return call.error or "cancelled"
+    if call.is_marked:
+        return f"{call.status}, marked as failed"
     is_empty_read = call.status == 404 and call.method in _READS
     return str(call.status) if call.status >= 400 and not is_empty_read else ""

@@ -90,6 +90,20 @@ async def test_a_nested_block_inherits_the_choice_or_makes_its_own(shop: Shop) -
 
 
 @in_a_shop
+async def test_a_marked_failure_counts_whatever_its_status(shop: Shop) -> None:
+    """A catch-all handler answers 200 although the callee has not joined."""
+
+    async def buy() -> None:
+        async with shop.registry.transaction():
+            call = Ruled().begin("POST")
+            call.answered(200, is_marked=True)
+            call.end()
+
+    with pytest.raises(Refused, match="200, marked as failed"):
+        await buy()
+
+
+@in_a_shop
 async def test_a_failure_counts_before_its_body_is_read(shop: Shop) -> None:
     async def buy() -> None:
         async with shop.registry.transaction():
