@@ -6,14 +6,15 @@ a worker, or paused after a failure.
 
 `DO` orders have queues and slots of their own, so that steps that hang delay no `UNDO`.
 
-Lanes choose among the SDK's workers as they do among the instances of a call: an order goes to the
-workers in its lane, else to those in no lane, else to any.
+Lanes choose among the SDK's workers: an order goes to the workers in its lane, else to those in no
+lane. Without either it waits, unless `any_lane` names its resource.
 """
 
 from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Sequence
+from fnmatch import fnmatchcase
 from itertools import islice
 
 from ssgovern.capabilities.transactions import progress
@@ -30,6 +31,8 @@ _PROCESS, _APPLICATION, _ANY = "process", "application", "any"
 _STEPS, _ENDINGS = "steps", "endings"
 """The levels of the SDK's workers, for `DO` and for other orders. Their names are lanes."""
 _NO_LANE, _ANY_LANE = "", "*"
+_IN_LANES = "in lanes"
+"""A level that gets no orders. It lists the workers in lanes, to explain why an order waits."""
 
 
 class _Order:
@@ -60,14 +63,12 @@ class _Order:
 
 
 class _Worker:
-    __slots__ = ("id", "later_routes", "leases", "offers", "room", "routes", "taken", "terms")
+    __slots__ = ("id", "leases", "offers", "room", "routes", "taken", "terms")
 
     def __init__(self, worker_id: WorkerId) -> None:
         self.id = worker_id
         self.offers = b""
         self.routes: dict[_Route, None] = {}
-        self.later_routes: dict[_Route, None] = {}
-        """The routes that a worker in a lane gains once the others have had time to connect."""
         self.room = 0
         """How many orders its waiting request accepts; 0 if no request waits."""
         self.leases: dict[_Order, None] = {}
@@ -100,10 +101,7 @@ class Dispatcher:
         self._paused: dict[tuple[str, str], dict[_Order, None]] = {}
         self._repeats: Timers[_Order] = Timers()
         self._absences: Timers[_Worker] = Timers()
-        self._newcomers: Timers[_Worker] = Timers()
         self.sent = self.failed = self.sent_to_other_lanes = 0
-        self.taken_over: dict[tuple[str, str], None] = {}
-        """The namespaces and resources whose orders went to another lane. The owner clears it."""
 
     def __repr__(self) -> str:
         return f"<Dispatcher transactions={len(self._orders)} workers={len(self._workers)}>"
@@ -111,7 +109,7 @@ class Dispatcher:
     @property
     def needs_ticks(self) -> bool:
         """Whether `tick` has work ahead."""
-        return bool(self._repeats or self._absences or self._newcomers)
+        return bool(self._repeats or self._absences)
 
     # --- transactions ----------------------------------------------------------------------
 
@@ -159,6 +157,7 @@ class Dispatcher:
                 last_error=order.last_error,
                 has_worker=order.worker is not None
                 or not self._serving.keys().isdisjoint(order.routes),
+                has_lane_worker=(*order.routes[0][:2], _IN_LANES, "") in self._serving,
             )
             for (kind, number), order in self._orders.get(key, {}).items()
         ]
@@ -176,18 +175,14 @@ class Dispatcher:
         return Counter(resource for _, resource, level, _ in routes if level == _PROCESS)
 
     def on_offers(
-        self, worker_id: WorkerId, encoded: bytes, offers: Sequence[pb.Offer], now_ms: float
+        self, worker_id: WorkerId, encoded: bytes, offers: Sequence[pb.Offer], any_lane: str
     ) -> None:
         """Set what a worker serves. A new offer ends the pauses of its resource's orders."""
         worker = self._workers.setdefault(worker_id, _Worker(worker_id))
         worker.offers = encoded
         worker.terms = {e.resource: (e.slots, e.lease_ms) for e in offers if e.slots or e.lease_ms}
-        routes = {route: None for each in offers for route in _routes_of(each)}
-        worker.later_routes = {
-            route: None for each in offers if each.lanes for route in _lane_routes(each, _ANY_LANE)
-        }
-        if worker.later_routes:
-            self._newcomers.set(worker, now_ms + limits.LANE_NEWCOMER_MS)
+        patterns = any_lane.replace(",", " ").split()
+        routes = {route: None for offer in offers for route in _routes_of(offer, patterns)}
         self._set_routes(worker, routes)
 
     def on_poll(self, worker_id: WorkerId, room: int, taken: Iterable[pb.Taken]) -> None:
@@ -253,8 +248,6 @@ class Dispatcher:
         for worker in self._absences.take_due(now_ms, limits.WORK_PER_TURN_MAX):
             # It keeps its leases, because it may only be busy with them.
             self._remove(worker)
-        for worker in self._newcomers.take_due(now_ms, limits.WORK_PER_TURN_MAX):
-            self._set_routes(worker, worker.routes | worker.later_routes)
         for order in self._repeats.take_due(now_ms, limits.WORK_PER_TURN_MAX):
             if order.worker is None:
                 self._enqueue(order)
@@ -265,7 +258,6 @@ class Dispatcher:
 
     def _remove(self, worker: _Worker) -> None:
         self._absences.cancel(worker)
-        self._newcomers.cancel(worker)
         del self._workers[worker.id]
         self._set_routes(worker, {})
 
@@ -307,7 +299,6 @@ class Dispatcher:
     def _lease(self, order: _Order, worker: _Worker, now_ms: float) -> None:
         if order.route and order.route[2] in (_STEPS, _ENDINGS) and order.route[3] == _ANY_LANE:
             self.sent_to_other_lanes += 1
-            self.taken_over[order.route[:2]] = None
         self._withdraw(order)
         order.worker, order.place = worker, worker.leases
         order.place[order] = None
@@ -351,18 +342,20 @@ class Dispatcher:
         assert not self._parked.keys() & self._serving.keys()
 
 
-def _routes_of(offer: pb.Offer) -> Iterable[_Route]:
+def _routes_of(offer: pb.Offer, any_lane: Sequence[str]) -> Iterable[_Route]:
     yield offer.namespace, offer.resource, _PROCESS, f"{offer.application} {offer.process}"
     if offer.application:
         yield offer.namespace, offer.resource, _APPLICATION, offer.application
         yield offer.namespace, offer.resource, _ANY, ""
-    for lane in offer.lanes or (_NO_LANE, _ANY_LANE):
-        yield from _lane_routes(offer, lane)
-
-
-def _lane_routes(offer: pb.Offer, lane: str) -> Iterable[_Route]:
-    levels = () if offer.application else (_STEPS, _ENDINGS)
-    return ((offer.namespace, offer.resource, level, lane) for level in levels)
+        return
+    lanes = [*offer.lanes] or [_NO_LANE]
+    if offer.lanes:
+        yield offer.namespace, offer.resource, _IN_LANES, ""
+    if not offer.lanes or any(fnmatchcase(offer.resource, pattern) for pattern in any_lane):
+        lanes.append(_ANY_LANE)
+    for lane in lanes:
+        for level in (_STEPS, _ENDINGS):
+            yield offer.namespace, offer.resource, level, lane
 
 
 def _slots_of(route: _Route) -> tuple[str, bool]:

@@ -258,7 +258,7 @@ def _take(call: NativeRequest[pb.TakeRequest]) -> None:
     call.hold()
     call.keep_unparked()
     if is_new:
-        service.dispatcher.on_offers(worker, encoded, offers, call.now_ms)
+        service.dispatcher.on_offers(worker, encoded, offers, service.settings.any_lane)
     room = min(request.room, limits.ORDERS_PER_TAKE_MAX)
     service.poll(call, worker, room, min(request.wait_ms, limits.WAIT_MS_MAX))
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from ssgovern.capabilities.transactions import bodies, progress
-from ssgovern.capabilities.transactions.reasons import TransactionReason
+from ssgovern.capabilities.transactions.reasons import why_no_worker
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.sdk.transactions.client import Coordinator
@@ -158,7 +158,7 @@ def _branch(
 ) -> bodies.TransactionBranch:
     problem = branch.failure
     if due is not None:
-        problem = due.last_error if due.has_worker else TransactionReason.NO_WORKER(branch.resource)
+        problem = due.last_error if due.has_worker else why_no_worker(branch.resource, due)
     return bodies.TransactionBranch(
         number=str(branch.number),
         resource=branch.resource,

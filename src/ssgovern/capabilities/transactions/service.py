@@ -12,13 +12,12 @@ import logging
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterable
 from contextlib import asynccontextmanager
-from fnmatch import fnmatchcase
 from typing import Any, NamedTuple
 
 from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.dispatcher import Dispatcher, WorkerId
 from ssgovern.capabilities.transactions.log import Transactions
-from ssgovern.capabilities.transactions.reasons import TransactionReason
+from ssgovern.capabilities.transactions.reasons import TransactionReason, why_no_worker
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
 from ssgovern.capabilities.transactions.timers import Timers
 from ssgovern.core.replication.proposals import NO_WAITER, Waiter
@@ -288,25 +287,10 @@ class TransactionService:
                 wait.call.release(error)
         for worker, response in self.dispatcher.take_deliveries(now_ms).items():
             self._end_poll(worker, response)
-        if self.dispatcher.taken_over:
-            self._warn_of_lanes()
         if self._answered is not None:
             self._answered.flush_released()
             self._answered = None
         self._schedule_tick()
-
-    def _warn_of_lanes(self) -> None:
-        patterns = self.settings.any_lane.replace(",", " ").split()
-        for namespace, resource in self.dispatcher.taken_over:
-            if not any(fnmatchcase(resource, each) for each in patterns):
-                self._warnings.warn(
-                    "resource %s/%s has only workers in lanes, so a test version runs transactions"
-                    " from outside its lane: start a worker without a lane, or name the resource"
-                    " in transactions.any_lane",
-                    namespace,
-                    resource,
-                )
-        self.dispatcher.taken_over.clear()
 
     def _follow_changes(self) -> None:
         changed, self._changed = self._changed, {}
@@ -408,7 +392,7 @@ class TransactionService:
             if (tried := attempts.get(branch.number)) is None:
                 continue
             if not tried.has_worker:
-                return TransactionReason.NO_WORKER(branch.resource)
+                return why_no_worker(branch.resource, tried)
             if tried.last_error:
                 return f"{branch.resource}: {tried.last_error}"
         return ""

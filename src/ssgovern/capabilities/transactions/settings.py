@@ -27,5 +27,5 @@ class TransactionsSettings(Section):
     any_lane: Annotated[
         str,
         Allowed("names or patterns (mail.*), separated by commas", several=True),
-        Field(description="resources that a lane's workers may take over without a warning"),
+        Field(description="resources that a worker in any lane may serve if no other can"),
     ] = ""

@@ -61,10 +61,6 @@ STUCK_AFTER_MS = 300_000
 """A transaction with pending orders is marked as stuck after this long without progress."""
 WORKER_ABSENT_MS = 3_000
 """A worker that has not asked for orders for this long is no longer waited for."""
-LANE_NEWCOMER_MS = 5_000
-"""A worker in a lane gets no orders from outside it for this long after it has connected. After a
-node's restart, the other workers need up to 3.5 s to connect again.
-"""
 LANES_PER_OFFER_MAX = 16
 """Lanes that a worker may name in its offer to serve a resource. Further lanes are ignored."""
 WORKERS_PER_SESSION_MAX = 64

@@ -538,18 +538,20 @@ class ListRequest(_message.Message):
     def __init__(self, namespace: _Optional[str] = ..., shards: _Optional[bytes] = ..., text: _Optional[str] = ..., only_stuck: _Optional[bool] = ..., limit: _Optional[int] = ...) -> None: ...
 
 class DueOrder(_message.Message):
-    __slots__ = ("number", "kind", "failures", "last_error", "has_worker")
+    __slots__ = ("number", "kind", "failures", "last_error", "has_worker", "has_lane_worker")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
     FAILURES_FIELD_NUMBER: _ClassVar[int]
     LAST_ERROR_FIELD_NUMBER: _ClassVar[int]
     HAS_WORKER_FIELD_NUMBER: _ClassVar[int]
+    HAS_LANE_WORKER_FIELD_NUMBER: _ClassVar[int]
     number: int
     kind: OrderKind
     failures: int
     last_error: str
     has_worker: bool
-    def __init__(self, number: _Optional[int] = ..., kind: _Optional[_Union[OrderKind, str]] = ..., failures: _Optional[int] = ..., last_error: _Optional[str] = ..., has_worker: _Optional[bool] = ...) -> None: ...
+    has_lane_worker: bool
+    def __init__(self, number: _Optional[int] = ..., kind: _Optional[_Union[OrderKind, str]] = ..., failures: _Optional[int] = ..., last_error: _Optional[str] = ..., has_worker: _Optional[bool] = ..., has_lane_worker: _Optional[bool] = ...) -> None: ...
 
 class Seen(_message.Message):
     __slots__ = ("status", "transaction", "branches", "obstacle", "due")

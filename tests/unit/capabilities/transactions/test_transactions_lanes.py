@@ -13,9 +13,14 @@ from support.shops import Shop, in_a_shop
 import ssgovern
 from ssgovern import Refused, Step
 from ssgovern.capabilities.transactions.metrics import families
+from ssgovern.capabilities.transactions.operating import TransactionOperator
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
 
 _ids = count()
+WAITS = (
+    "only workers in other lanes serve wallet: start a worker without a lane, or name the resource"
+    " in transactions.any_lane"
+)
 
 
 @asynccontextmanager
@@ -62,9 +67,37 @@ async def test_every_instruction_stays_on_its_side_of_a_lane(shop: Shop) -> None
             assert seen == [f"{order} of {lane or 'base'} at {worker}" for order in orders]
 
 
+@pytest.mark.parametrize("lane", ["", "blue"])
+def test_a_transaction_waits_rather_than_run_in_another_lane(lane: str) -> None:
+    """The list, the branch and the outcome say what to do, and a baseline worker ends the wait."""
+
+    @in_a_shop
+    async def run(shop: Shop) -> None:
+        seen: list[str] = []
+        operator = TransactionOperator(shop.registry)
+        async with wallet(shop, "gray", seen):
+            with ssgovern.lane(lane):
+                for name, timeout in (("patient", 3_600), ("hasty", 1)):
+                    await shop.registry.saga(name, [("wallet", 1)], timeout=timeout, wait=0)
+            await asyncio.sleep(310)
+            listing = await operator.unfinished("", 9, only_stuck=True)
+            problems = [transaction.problem for transaction in listing.transactions]
+            problems += [branch.problem for branch in (await operator.show("patient")).branches]
+            assert (seen, problems) == ([], [WAITS] * 3)
+            assert (await shop.registry.transaction_outcome("hasty")).reason.endswith(WAITS)
+            async with wallet(shop, "", seen):
+                assert (await shop.registry.transaction_outcome("patient", wait=9)).committed
+                assert (await shop.registry.transaction_outcome("hasty", wait=9)).undone
+        assert sorted(seen) == [f"{order} of {lane or 'base'} at base" for order in ("do", "undo")]
+
+    run()
+
+
 @in_a_shop
-async def test_a_lane_takes_over_only_while_no_other_worker_exists(shop: Shop) -> None:
+async def test_any_lane_lets_a_lane_take_over_while_no_other_worker_exists(shop: Shop) -> None:
+    """Each instruction from outside the lane is counted."""
     seen: list[str] = []
+    shop.service.settings = TransactionsSettings(any_lane="x, wal*")
     async with wallet(shop, "gray", seen):
         assert await pay(shop, "") == await pay(shop, "blue") == "committed"
         async with wallet(shop, "", seen):
@@ -72,6 +105,8 @@ async def test_a_lane_takes_over_only_while_no_other_worker_exists(shop: Shop) -
             await pay(shop, "")
         await pay(shop, "")
     assert seen == ["do of base at gray", "do of blue at gray", "do of base at base", seen[0]]
+    values = {family.name: family.samples[0].value for family in families(shop.service)}
+    assert values["ssgovern_transactions_orders_to_other_lanes"] == 3
 
 
 @in_a_shop
@@ -104,26 +139,3 @@ async def test_a_worker_enters_a_lane_late_and_stays_until_it_stops(shop: Shop) 
         await asyncio.sleep(10)
         await asyncio.gather(*(pay(shop, "") for _ in range(4)))
     assert seen == ["do of base at base"] * 8
-
-
-@pytest.mark.parametrize("is_meant", [False, True])
-def test_a_lane_that_takes_over_is_reported(
-    is_meant: bool, caplog: pytest.LogCaptureFixture
-) -> None:
-    """Each instruction from outside the lane counts, and the node warns once."""
-
-    @in_a_shop
-    async def run(shop: Shop) -> None:
-        if is_meant:
-            shop.service.settings = TransactionsSettings(any_lane="x, wal*")
-        async with wallet(shop, "gray", []):
-            for lane in ("gray", "", "blue"):
-                await pay(shop, lane)
-            async with wallet(shop, "", []):
-                await asyncio.sleep(1)
-                await pay(shop, "blue")
-        assert caplog.text.count("default/wallet has only workers in lanes") == (not is_meant)
-        values = {each.name: each.samples[0].value for each in families(shop.service)}
-        assert values["ssgovern_transactions_orders_to_other_lanes"] == 2
-
-    run()
