@@ -46,6 +46,8 @@ APPLY_VERSION_WITH_ENDED_LOGINS = 10
 """The first apply version in which the cluster records the end of a login."""
 APPLY_VERSION_WITH_SEALED_HISTORY = 10
 """The first apply version in which an entry can encrypt the earlier versions of an item."""
+APPLY_VERSION_WITH_SHARED_LOCKS = 10
+"""The first apply version in which the entries of transactions may have `Entry.version` 2."""
 CHECKS_TAG_BYTE = 0x9A
 """The first byte of the protobuf tag of `Instance.checks`.
 

@@ -4,14 +4,18 @@ Pure. Unfinished transactions are stored encoded, which keeps them small and let
 references. Invariants (`validate`): `locks` lists exactly the rows of the stored branches, each
 with one holder; an unfinished transaction is never dropped; an entry of version 0 has the effect
 that it has on a node that knows no other.
+
+Locks are stored under the resource as its client spells it. Entries before version 2 may have given
+a row to one holder for each spelling, and each of these must release only its own lock.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import NamedTuple
 
 from ssgovern.capabilities.transactions import progress
+from ssgovern.capabilities.transactions.jdbc_urls import JdbcDatabase, database_of
 from ssgovern.capabilities.transactions.outcomes import KeptOutcome, KeptResults, Outcomes
 from ssgovern.capabilities.transactions.reasons import TransactionReason
 from ssgovern.core.registry.parts import Described, Part
@@ -30,6 +34,8 @@ from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _RESTORED = TransactionReason.RESTORED()
+VERSION_WITH_SHARED_LOCKS = 2
+"""The first `Entry.version` in which the spellings of a JDBC URL share their row locks."""
 
 
 class Transactions(Part):
@@ -43,6 +49,8 @@ class Transactions(Part):
         """The initiator of each stuck transaction."""
         self.locks: dict[tuple[str, str], dict[str, str]] = {}
         """For each namespace and resource, the id of each locked row's holder."""
+        self._spellings: dict[tuple[str, JdbcDatabase | str], set[str]] = {}
+        """For each namespace and database, its resources in `locks`."""
         self.ended_xids, self.ended_ids = Outcomes(), Outcomes()
         self._reasons: dict[str, str] = {}
         self._results = KeptResults()
@@ -74,10 +82,19 @@ class Transactions(Part):
         return kept
 
     def conflict(
-        self, namespace: str, transaction_id: str, resource: str, rows: Iterable[str]
+        self,
+        namespace: str,
+        transaction_id: str,
+        resource: str,
+        rows: Sequence[str],
+        *,
+        any_spelling: bool = True,
     ) -> pb.Lock | None:
-        """Return the first of some rows that another transaction has locked."""
-        if holders := self.locks.get((namespace, resource)):
+        """Return one of some rows that another transaction has locked in a resource's database."""
+        for spelling in sorted(self._spellings.get((namespace, database_of(resource)), ())):
+            if spelling != resource and not any_spelling:
+                continue
+            holders = self.locks[namespace, spelling]
             for row in rows:
                 if (holder := holders.get(row, transaction_id)) != transaction_id:
                     state = self.status(namespace, holder).state
@@ -160,7 +177,10 @@ class Transactions(Part):
         for each in transaction.branches:
             if each.join_key == join_key:
                 return pb.JoinResponse(number=each.number)
-        if lock := self.conflict(namespace, transaction_id, branch.resource, branch.rows):
+        is_shared = self._version >= VERSION_WITH_SHARED_LOCKS
+        if lock := self.conflict(
+            namespace, transaction_id, branch.resource, branch.rows, any_spelling=is_shared
+        ):
             return pb.JoinResponse(conflict=lock)
         if len(transaction.branches) >= limits.BRANCHES_MAX:
             raise _too_large(transaction_id)
@@ -340,6 +360,8 @@ class Transactions(Part):
         if rows := branch.rows:
             holders = self.locks.setdefault((namespace, branch.resource), {})
             holders.update(dict.fromkeys(rows, transaction_id))
+            database = namespace, database_of(branch.resource)
+            self._spellings.setdefault(database, set()).add(branch.resource)
 
     def _unlock(self, transaction: pb.Transaction) -> None:
         for branch in transaction.branches:
@@ -349,8 +371,11 @@ class Transactions(Part):
                 holders = self.locks.get(place, {})
                 for row in rows:
                     holders.pop(row, None)
-                if not holders:
-                    self.locks.pop(place, None)
+                if not holders and self.locks.pop(place, None) is not None:
+                    database = transaction.namespace, database_of(branch.resource)
+                    self._spellings[database].remove(branch.resource)
+                    if not self._spellings[database]:
+                        del self._spellings[database]
                 branch.ClearField("rows")
 
     @staticmethod
@@ -404,6 +429,9 @@ class Transactions(Part):
                     holders = locks.setdefault((each.namespace, branch.resource), {})
                     assert holders.setdefault(row, each.id) == each.id, f"{row} has two holders"
         assert locks == self.locks
+        spelled = {(key[0], name) for key, names in self._spellings.items() for name in names}
+        assert spelled == locks.keys()
+        assert all(self._spellings.values()), "an empty set of spellings was kept"
         assert self.stuck.keys() <= self.unfinished.keys()
 
 

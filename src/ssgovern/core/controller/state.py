@@ -31,6 +31,7 @@ Format 9 keeps an operator's overrides for a removed instance whose program regi
 Format 10 keeps the proposals that were approved, refused or withdrawn.
 Format 11 records when a user was created and when its logins ended (`User.login_stamp`), and
 encrypts the earlier versions of an item that becomes secret.
+Format 11 also lets the spellings of one JDBC URL share their row locks.
 The constants beside `APPLY_VERSION` describe what later formats add.
 """
 

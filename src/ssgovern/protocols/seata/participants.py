@@ -11,6 +11,7 @@ import logging
 from collections.abc import Callable, Iterable
 from typing import Protocol
 
+from ssgovern.capabilities.transactions.jdbc_urls import JdbcDatabase, database_of
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
 from ssgovern.protocols.seata import limits, wire
 from ssgovern.protocols.seata.requests import MODES, SeataClient
@@ -52,12 +53,15 @@ class Participants:
         self.serve = self._worker.run
         self._serving: dict[str, dict[Participant, SeataClient]] = {}
         """By resource, the connection that got an order longest ago first."""
+        self._users: dict[JdbcDatabase | str, dict[tuple[Participant, str], SeataClient]] = {}
+        """By database, the connections and their spellings of it."""
         self._offered_bytes = 0
         self._changed = asyncio.Event()
 
     def add(self, participant: Participant, client: SeataClient, resource: str) -> None:
         """Serve a resource through a connection. Raises if that is not allowed."""
-        other = next(iter(self._serving.get(resource, {}).values()), client)
+        database = database_of(resource)
+        other = next(iter(self._users.get(database, {}).values()), client)
         if other.domain != client.domain and resource.startswith(_DATABASE):
             raise InvalidArgumentError(
                 f"{client.application} in domain {client.domain!r} has a database that"
@@ -72,6 +76,7 @@ class Participants:
             )
         self._offered_bytes, client.resources[resource] = offered_bytes, None
         self._serving.setdefault(resource, {})[participant] = client
+        self._users.setdefault(database, {})[participant, resource] = client
         self._changed.set()
 
     def remove(self, participant: Participant, client: SeataClient) -> None:
@@ -81,6 +86,10 @@ class Participants:
             del self._serving[resource][participant]
             if not self._serving[resource]:
                 del self._serving[resource]
+            database = database_of(resource)
+            del self._users[database][participant, resource]
+            if not self._users[database]:
+                del self._users[database]
             self._changed.set()
 
     def _size_of(self, client: SeataClient, resource: str) -> int:
