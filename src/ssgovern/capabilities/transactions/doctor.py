@@ -1,17 +1,29 @@
-"""`doctor`'s check for stuck transactions."""
+"""`doctor`'s checks for stuck transactions, and for the room that ids have."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
 from ssgovern.capabilities.transactions.operating import TransactionOperator
+from ssgovern.capabilities.transactions.settings import MORE_IDS
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
+from ssgovern.sdk.transactions.limits import IDS_USED_WARNING
 from ssgovern.server.health.findings import Finding
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
-    """Count each namespace's stuck transactions."""
+    """Warn before ids fill their limit, and count each namespace's stuck transactions."""
+    # All namespaces share that limit.
+    for registry in visit.namespaces[:1]:
+        if (used := await TransactionOperator(registry).ids_used()) >= IDS_USED_WARNING:
+            yield Finding(
+                "transactions-ids",
+                "warning",
+                "new sagas and messages are rejected once their ids fill transactions.ids_max",
+                f"{MORE_IDS}.",
+                f"{used:.0%} full",
+            )
     for registry in visit.namespaces:
         found = await TransactionOperator(registry).unfinished("", 3, only_stuck=True)
         if found.stuck:

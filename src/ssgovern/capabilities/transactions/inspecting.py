@@ -34,9 +34,12 @@ def _stuck(parts: Iterable[Transactions], namespace: str) -> Counter[str]:
 
 
 def count_stuck(call: NativeRequest[pb.ListRequest]) -> None:
-    """Count the stuck transactions."""
+    """Count the stuck transactions, and report the room for ids."""
     if call.try_admit():
-        call.reply(pb.Listing(stuck=_stuck(_parts(call), call.request.namespace)))
+        service: TransactionService = call.service
+        parts = _parts(call)
+        stuck = _stuck(parts, call.request.namespace)
+        call.reply(pb.Listing(stuck=stuck, ids_used=service.ids_used(parts)))
 
 
 def list_transactions(call: NativeRequest[pb.ListRequest]) -> None:

@@ -39,10 +39,10 @@ def families(service: TransactionService) -> Iterator[Metric]:
         "Ids of ended sagas and messages that the shards led here remember",
         sum(len(each.ended_ids) for each in parts),
     )
-    yield CounterMetricFamily(
-        "ssgovern_transactions_ids_forgotten_early",
-        "Ids that were forgotten before their time, because of transactions.ids_max",
-        service.forgotten_early,
+    yield GaugeMetricFamily(
+        "ssgovern_transactions_ids_used_ratio",
+        "Use of transactions.ids_max in the fullest shard led here; at 1 it rejects new ids",
+        service.ids_used(parts),
     )
     yield CounterMetricFamily(
         "ssgovern_transactions_orders", "Instructions sent to workers", service.dispatcher.sent

@@ -120,6 +120,8 @@ def _begin(call: NativeRequest[pb.BeginRequest]) -> None:
     part = service.part(shard)
     try:
         service.check_room(part)
+        if not is_joined:
+            service.check_room_for_id(part)
     except LimitExceededError:
         # A repeat adds nothing, and its sender must not conclude that the saga never began.
         if is_joined or not part.status(begin.namespace, begin.id).state:

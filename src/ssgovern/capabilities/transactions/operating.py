@@ -75,6 +75,11 @@ class TransactionOperator:
             ],
         )
 
+    async def ids_used(self) -> float:
+        """Return the use of `transactions.ids_max` in the cluster's fullest shard."""
+        listings = await self._coordinator.listings("count_stuck")
+        return max((listing.ids_used for listing in listings), default=0.0)
+
     async def locks(self, text: str, limit: int) -> bodies.RowLockList:
         """List the locks whose resource, row or holder contains a text."""
         found = await self._coordinator.listings("locks", text=text, limit=limit)

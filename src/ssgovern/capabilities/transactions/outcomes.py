@@ -73,19 +73,6 @@ class Outcomes:
         """Whether `forget` would drop an outcome."""
         return any(_is_older(each, 0, before_ms) for each in self._buckets.values())
 
-    def excess(self, before_ms: int, count_max: int) -> tuple[int, int]:
-        """Return how many outcomes `forget` would drop only for `count_max`, and the latest end
-        among them in milliseconds.
-        """
-        count = latest_s = 0
-        if len(self) > count_max:
-            for bucket in self._buckets.values():
-                until = len(bucket) - _share_bytes(count_max)
-                if (early_bytes := until - _older_bytes(bucket, before_ms)) > 0:
-                    count += early_bytes // _SIZE
-                    latest_s = max(latest_s, _RECORD.unpack_from(bucket, until - _SIZE)[1])
-        return count, latest_s * 1000
-
     def forget(self, before_ms: int, count_max: int = 0) -> None:
         """Drop the outcomes that ended before a time, and the oldest beyond `count_max`."""
         for number, bucket in list(self._buckets.items()):

@@ -18,7 +18,7 @@ from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.dispatcher import Dispatcher, WorkerId
 from ssgovern.capabilities.transactions.log import VERSION_WITH_SHARED_LOCKS, Transactions
 from ssgovern.capabilities.transactions.reasons import TransactionReason, why_no_worker
-from ssgovern.capabilities.transactions.settings import TransactionsSettings
+from ssgovern.capabilities.transactions.settings import MORE_IDS, TransactionsSettings
 from ssgovern.capabilities.transactions.timers import Timers
 from ssgovern.core.replication.proposals import NO_WAITER, Waiter
 from ssgovern.errors import LimitExceededError, SsGovernError
@@ -71,9 +71,6 @@ class TransactionService:
         """How many transactions have ended on this node as primary, by pattern and state."""
         self.lock_conflicts = 0
         self.settings = TransactionsSettings()
-        self.forgotten_early = 0
-        """How many ids this node has had forgotten before their time, for `ids_max`."""
-        self._warn_at_ms = 0.0
         self._warnings = HourlyWarnings(_logger)
         self._arriving: dict[ShardId, list[str]] = {}
         """The transactions of newly led shards that the dispatcher does not know yet."""
@@ -158,6 +155,22 @@ class TransactionService:
             " for; `ss-govern transactions list` shows them",
             limit=limit,
         )
+
+    def check_room_for_id(self, part: Transactions) -> None:
+        """Raise unless a shard can remember another id without forgetting one early."""
+        if self.ids_used([part]) >= 1:
+            settings = self.settings
+            raise LimitExceededError(
+                f"the ids of the sagas and messages of the last {settings.ids_kept_days:g} days"
+                f" have reached the limit of {settings.ids_max}, so this one has not begun:"
+                f" {MORE_IDS}",
+                limit=settings.ids_max,
+            )
+
+    def ids_used(self, parts: Iterable[Transactions]) -> float:
+        """Return how much of its share of `ids_max` the fullest shard has used; 1 is all of it."""
+        ids = max((len(part.ended_ids) for part in parts), default=0)
+        return ids * SHARDS / self.settings.ids_max
 
     def number_min(self, shard: ShardId) -> int:
         """Return the least number for a new xid or branch."""
@@ -366,7 +379,7 @@ class TransactionService:
                 self._on_timer(key, is_deadline=timers is self._deadlines)
         if now_ms >= self._forget_at_ms:
             self._forget_at_ms = now_ms + limits.FORGET_EVERY_MS
-            self._forget(wall_ms, now_ms)
+            self._forget(wall_ms)
 
     def _on_timer(self, key: str, *, is_deadline: bool) -> None:
         namespace, _, transaction_id = key.partition(" ")
@@ -400,26 +413,19 @@ class TransactionService:
                 return f"{branch.resource}: {tried.last_error}"
         return ""
 
-    def _forget(self, wall_ms: int, now_ms: float) -> None:
+    def _forget(self, wall_ms: int) -> None:
         xids_ms = max(wall_ms - limits.XID_KEPT_MS, 0)
         ids_ms = max(wall_ms - round(self.settings.ids_kept_days * _DAY_MS), 0)
-        share = self.settings.ids_max // SHARDS if self.entry_version else 0
         for shard, part in list(self.led.items()):
-            early, ended_ms = part.ended_ids.excess(ids_ms, share) if share else (0, 0)
-            if early or part.ended_xids.has_older(xids_ms) or part.ended_ids.has_older(ids_ms):
+            if part.ended_xids.has_older(xids_ms) or part.ended_ids.has_older(ids_ms):
                 forget = pb.Forget(xids_before_ms=xids_ms, ids_before_ms=ids_ms)
-                forget.ids_max = share if early else 0
                 self.try_propose(shard, pb.Entry(forget=forget))
-            self.forgotten_early += early
-            if early and now_ms >= self._warn_at_ms:
-                self._warn_at_ms = now_ms + limits.WARN_OF_FORGETTING_EVERY_MS
-                _logger.warning(
-                    "ids of sagas and messages are forgotten after %.1f hours instead of %g days,"
-                    " so later repeats begin anew: raise transactions.ids_max above %d",
-                    (wall_ms - ended_ms) / 3_600_000,
-                    self.settings.ids_kept_days,
-                    self.settings.ids_max,
-                )
+        if self.ids_used(self.led.values()) >= limits.IDS_USED_WARNING:
+            self._warnings.warn(
+                "the ids of sagas and messages fill over half of transactions.ids_max, and new ones"
+                " are rejected once it is full: %s",
+                MORE_IDS,
+            )
 
 
 @asynccontextmanager

@@ -8,6 +8,8 @@ from pydantic import Field
 
 from ssgovern.server.node.config.keys import Allowed, Section
 
+MORE_IDS = "raise transactions.ids_max on every node, or lower transactions.ids_kept_days"
+
 
 class TransactionsSettings(Section):
     """`[transactions]`: how long ids are kept, and which resources any lane may serve."""
@@ -21,9 +23,9 @@ class TransactionsSettings(Section):
         Field(
             ge=100_000,
             le=200_000_000,
-            description="most such ids in the cluster, at 29 bytes each; the oldest go first",
+            description="most such ids in the cluster, at 29 bytes each; more are rejected",
         ),
-    ] = 10_000_000
+    ] = 20_000_000
     any_lane: Annotated[
         str,
         Allowed("names or patterns (mail.*), separated by commas", several=True),

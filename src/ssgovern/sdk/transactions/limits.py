@@ -44,8 +44,8 @@ XID_KEPT_MS = 300_000
 """Seata's clients repeat a commit for up to 150 s."""
 FORGET_EVERY_MS = 30_000
 """How often a node removes the expired ids of ended transactions."""
-WARN_OF_FORGETTING_EVERY_MS = 3_600_000
-"""Minimum interval between warnings that `transactions.ids_max` makes a node forget ids early."""
+IDS_USED_WARNING = 0.5
+"""The nodes and `doctor` warn once this part of `transactions.ids_max` is in use."""
 
 WAIT_MS_MAX = 30_000
 """The longest that one request waits at a node, such as for an outcome or for orders."""

@@ -578,7 +578,7 @@ class ResourceUse(_message.Message):
     def __init__(self, resource: _Optional[str] = ..., workers: _Optional[int] = ..., locks: _Optional[int] = ...) -> None: ...
 
 class Listing(_message.Message):
-    __slots__ = ("transactions", "locks", "resources", "total", "stuck", "next_page_token")
+    __slots__ = ("transactions", "locks", "resources", "total", "stuck", "next_page_token", "ids_used")
     class StuckEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -592,13 +592,15 @@ class Listing(_message.Message):
     TOTAL_FIELD_NUMBER: _ClassVar[int]
     STUCK_FIELD_NUMBER: _ClassVar[int]
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _ClassVar[int]
+    IDS_USED_FIELD_NUMBER: _ClassVar[int]
     transactions: _containers.RepeatedCompositeFieldContainer[Seen]
     locks: _containers.RepeatedCompositeFieldContainer[Lock]
     resources: _containers.RepeatedCompositeFieldContainer[ResourceUse]
     total: int
     stuck: _containers.ScalarMap[str, int]
     next_page_token: str
-    def __init__(self, transactions: _Optional[_Iterable[_Union[Seen, _Mapping]]] = ..., locks: _Optional[_Iterable[_Union[Lock, _Mapping]]] = ..., resources: _Optional[_Iterable[_Union[ResourceUse, _Mapping]]] = ..., total: _Optional[int] = ..., stuck: _Optional[_Mapping[str, int]] = ..., next_page_token: _Optional[str] = ...) -> None: ...
+    ids_used: float
+    def __init__(self, transactions: _Optional[_Iterable[_Union[Seen, _Mapping]]] = ..., locks: _Optional[_Iterable[_Union[Lock, _Mapping]]] = ..., resources: _Optional[_Iterable[_Union[ResourceUse, _Mapping]]] = ..., total: _Optional[int] = ..., stuck: _Optional[_Mapping[str, int]] = ..., next_page_token: _Optional[str] = ..., ids_used: _Optional[float] = ...) -> None: ...
 
 class Flag(_message.Message):
     __slots__ = ("namespace", "id", "stuck", "changed_ms")

@@ -4,14 +4,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from unittest.mock import Mock
 
 import pytest
 from support.shops import Shop, in_a_shop
 from support.transacting import coordinator_of, working
 
-from ssgovern import Refused, RevisionConflictError, Step
+from ssgovern import LimitExceededError, Refused, RevisionConflictError, Step
+from ssgovern.capabilities.transactions import doctor
+from ssgovern.capabilities.transactions.log import Transactions
 from ssgovern.capabilities.transactions.metrics import families
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
+from ssgovern.cli.doctor.visit import DoctorVisit
+from ssgovern.model import SHARDS, LogPosition
 from ssgovern.sdk.transactions import limits
 from ssgovern.sdk.transactions.ids import shard_of_id
 from ssgovern.wire.pb import transactions_pb2 as pb
@@ -137,32 +142,56 @@ async def test_other_steps_take_back_nothing_by_the_first_sagas_key(shop: Shop) 
     assert (orders, shop.effects) == (["do card"] * 2, ["do stock"])
 
 
-def test_ids_last_for_days_unless_they_are_too_many(
+def test_an_id_is_never_forgotten_early(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """Beyond `ids_max` the oldest go, with a metric and one warning."""
+    """The node and `doctor` warn first. At `ids_max`, new ids are rejected until some expire."""
     monkeypatch.setattr(limits, "ENDED_IDS_MAX", 1)
-    ids = [each for each in map(str, range(140_000)) if not shard_of_id("default", each)][:500]
+    numbers = map(str, range(140_000))
+    *ids, new = [name for name in numbers if not shard_of_id("default", name)][:401]
 
     @in_a_shop
     async def run(shop: Shop) -> None:
-        async def known() -> int:
+        async def buy(names: list[str]) -> list[str]:
+            for name in names:
+                assert (await shop.registry.saga(name, [("stock", 1)])).committed
             await asyncio.sleep(62)
-            return sum([(await shop.registry.transaction_outcome(e)).committed for e in ids])
+            visit = DoctorVisit([shop.registry], Mock(), {}, 0)
+            return [finding.detail async for finding in doctor.check(visit)]
 
-        for each in ids:
-            await shop.registry.saga(each, [("stock", 1)])
-        assert (await known(), shop.service.settings.ids_kept_days) == (500, 7)
-        shop.service.settings = TransactionsSettings(ids_max=100_000)
-        assert 350 < (left := await known()) < 450
-        values = {each.name: each.samples[0].value for each in families(shop.service)}
-        assert values["ssgovern_transactions_ids"] == left
-        assert values["ssgovern_transactions_ids_forgotten_early"] == 500 - left
-        assert (await shop.registry.transaction_outcome(ids[-1])).committed
+        shop.service.settings = TransactionsSettings(ids_max=400 * SHARDS)
+        assert (await buy(ids[:199]), caplog.text.count("ids_max")) == ([], 0)
+        assert await buy(ids[199:200]) == ["50% full"]
+        assert await buy(ids[200:]) == ["100% full"]
+        with pytest.raises(LimitExceededError, match=r"raise transactions\.ids_max"):
+            await buy([new])
+        with pytest.raises(LimitExceededError):
+            async with shop.money.message(new, [("stock", 1)], shop.db):
+                shop.note("paid")
+        with shop.db:
+            shop.db.execute("delete from ssg_barrier")
+        await buy(ids)
+        assert shop.effects == ["do stock"] * 400
+        values = {family.name: family.samples[0].value for family in families(shop.service)}
+        assert values["ssgovern_transactions_ids"] == 400
+        assert values["ssgovern_transactions_ids_used_ratio"] == 1
+        await shop.forget_ids()
+        assert await buy([new]) == []
 
     with caplog.at_level(logging.WARNING):
         run()
-    assert caplog.text.count("raise transactions.ids_max above 100000") == 1
+    assert caplog.text.count("over half of transactions.ids_max") == 1
+
+
+def test_an_old_entry_still_forgets_the_ids_beyond_its_limit() -> None:
+    """A log from 0.9 must lead to the state that its cluster had."""
+    part = Transactions()
+    for number in range(2_000):
+        part.ended_ids.add(f"default {number}", pb.Transaction(state=pb.COMMITTED))
+    entry = pb.Entry(version=1, forget=pb.Forget(ids_max=390))
+    part.apply(LogPosition(1, 1), 0, entry.SerializeToString())
+    assert len(part.ended_ids) == 448
+    assert [part.status("default", name).state for name in ("0", "1999")] == [0, pb.COMMITTED]
 
 
 async def pay(shop: Shop, error: Exception | None = None, amount: int = 1) -> bool:

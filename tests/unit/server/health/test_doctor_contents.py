@@ -76,6 +76,7 @@ def test_transactions(stuck: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """Stuck ones are named with their problem."""
     operator = AsyncMock()
     listed = [Canned(id="t1", problem="refused")] * stuck
+    operator.ids_used.return_value = 0.0
     operator.unfinished.return_value = Canned(stuck=stuck, transactions=listed)
     monkeypatch.setattr(transactions, "TransactionOperator", lambda _: operator)
     assert said(transactions.check, Mock()) == ["warning transactions-stuck: t1: refused"] * stuck
