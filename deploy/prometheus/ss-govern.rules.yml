@@ -184,3 +184,12 @@ groups:
         annotations:
           summary: "{{ $value }} transactions are stuck"
           description: "Their rows stay locked. `ss-govern transactions list --stuck` says why."
+
+      - alert: SsGovernTransactionIdsFilling
+        expr: max by (job) (ssgovern_transactions_ids_used_ratio) >= 0.5
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The ids of sagas and messages fill over half of their limit"
+          description: "New ones are rejected once it is full. Raise `transactions.ids_max`."
