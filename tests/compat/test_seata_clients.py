@@ -154,19 +154,22 @@ def test_at_tcc_and_xa_commit_and_roll_back(
     )
     program = site.start(build, build, f"Scenes {jdbc(at)} {jdbc(xa)}")
     until_all({build: partial(program.last, "done")}, "yes", START_S_MAX)
-    scenes, unfinished = list(SCENES), [("UNDOING", 1), ("COMMITTING", 1)]
+    scenes, unfinished = dict(SCENES), [("UNDOING", 1), ("COMMITTING", 1)]
     if build == "oldest":
-        # This client confirms a branch that its database does not know, so a node can only warn.
-        scenes[-1], unfinished = "xa-unreported returned [lost]", unfinished[:1]
+        # This client would confirm a branch that its database has lost, so its XA joins fail.
+        scenes = {scene: left for scene, left in SCENES.items() if not scene.startswith("xa-")}
+        scenes |= {f"xa-{name} threw []": 100 for name in ("commit", "rollback", "failed", "lost")}
+        # The program swallows the failed join, so a transaction without a branch commits.
+        scenes["xa-unreported returned [lost]"], unfinished = 100, unfinished[:1]
         assert any("before 1.5" in each.said() for each in site.cluster.nodes.values())
-    assert program.printed("scene") == scenes
+    assert program.printed("scene") == list(scenes)
 
     def left() -> list[tuple[str, int]]:
         return [(pb.State.Name(each.status.state), each.branches) for each in site.unfinished()]
 
     until_all({"unfinished": left}, unfinished)
     balances = "select balance from account order by id"
-    assert [each for (each,) in at.run(balances) + xa.run(balances)] == list(SCENES.values())
+    assert [each for (each,) in at.run(balances) + xa.run(balances)] == list(scenes.values())
     dirty, *unreported = site.unfinished()
     # 1.4.2 asks for retries for ever, so its transaction is stuck only after five minutes.
     assert dirty.status.stuck == (build != "oldest")

@@ -8,13 +8,13 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from typing import Protocol
 
 from ssgovern.capabilities.transactions.jdbc_urls import JdbcDatabase, database_of
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernError
 from ssgovern.protocols.seata import limits, wire
-from ssgovern.protocols.seata.requests import MODES, SeataClient
+from ssgovern.protocols.seata.requests import HIDES_LOST_XA, MODES, SeataClient
 from ssgovern.protocols.seata.spellings import check_spellings
 from ssgovern.protocols.seata.wire import BranchStatus, FrameKind, Type
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
@@ -139,7 +139,15 @@ class Participants:
         fields = order.id, order.number, _SEATA_MODES[order.mode], order.resource, order.payload
         body = wire.pack("hsqbsS", type_, *fields)
         answer = wire.Answer(0, "its connection has closed")
-        for participant in self._candidates(order):
+        candidates = self._candidates(order)
+        if candidates and (order.mode, order.kind) == (pb.XA, pb.CONFIRM):
+            # Old and new processes of one application run side by side during its upgrade.
+            serving = self._serving[order.resource]
+            candidates = [peer for peer in candidates if not serving[peer].hides_lost_xa]
+            if not candidates:
+                reason = HIDES_LOST_XA.format(order.application)
+                return pb.Answer(result=pb.RETRY, reason=reason, finding=pb.NOT_DONE)
+        for participant in candidates:
             answer = await participant.order(body)
             # MySQL shows a prepared branch only to the connection that holds it.
             if answer.status not in _UNKNOWN_XA:
@@ -156,7 +164,7 @@ class Participants:
         finding = pb.NOT_DONE if has_failed and order.kind == pb.CONFIRM else pb.NO_FINDING
         return pb.Answer(result=result, reason=reason, finding=finding)
 
-    def _candidates(self, order: pb.Order) -> Iterable[Participant]:
+    def _candidates(self, order: pb.Order) -> list[Participant]:
         """Return the connection that joined, else its application's; for AT, else any."""
         serving = self._serving.get(order.resource, {})
         own = [each for each, client in serving.items() if client.application == order.application]

@@ -31,7 +31,10 @@ from ssgovern.wire.pb import transactions_pb2 as pb
 _logger = logging.getLogger("ssgovern.node")
 
 MODES: dict[int, pb.Mode] = {wire.AT: pb.AT, wire.TCC: pb.TCC, wire.XA: pb.XA}
-_READS_STATUS, _REPORTS_UNKNOWN_XA = (1, 7), (1, 5)
+HIDES_LOST_XA = (
+    "a Seata client before 1.5 would report a lost XA branch as committed: upgrade the client of {}"
+)
+_READS_STATUS = (1, 7)
 _DEFAULT_TIMEOUT_MS = 60_000
 _HOLDS_ITS_ROWS = re.compile(rb'"autoCommit"\s*:\s*false')
 _NO_SAGAS = "Seata's sagas are not supported: use AT, TCC or XA"
@@ -55,6 +58,12 @@ class SeataClient:
     process: str
     """The address and port from which it connects."""
     resources: dict[str, None] = field(default_factory=dict)
+
+    @property
+    def hides_lost_xa(self) -> bool:
+        """Whether it confirms an XA branch that its database does not know."""
+        # Java's client has had XA since 1.2. Go's current client calls itself 1.1.
+        return (1, 2) <= self.version < (1, 5)
 
 
 class ClientRequests:
@@ -144,12 +153,10 @@ class ClientRequests:
         if mode not in MODES:
             raise InvalidArgumentError(_NO_SAGAS)
         self._check_announced(resource)
-        if mode == wire.XA and client.version < _REPORTS_UNKNOWN_XA:
-            self._warnings.warn(
-                "%s uses XA with a Seata client before 1.5, which reports a branch that its"
-                " database has lost as committed: upgrade that client",
-                client.application,
-            )
+        if mode == wire.XA and client.hides_lost_xa:
+            problem = HIDES_LOST_XA.format(client.application)
+            self._warnings.warn("rejected an XA branch, because %s", problem)
+            raise InvalidArgumentError(problem)
         if mode == wire.AT and not self._is_in_domain(_xid(xid)):
             raise InvalidArgumentError(
                 f"transaction {xid} did not begin in domain {client.domain!r}, which has the locks"

@@ -85,7 +85,7 @@ def test_an_xa_branch_that_could_not_prepare_undoes_the_commit(
     """Clients report that as 3 or 15. A read-only branch is harmless, and the log has the cause."""
 
     async def body(served: Served, port: int) -> None:
-        for version, status in (("1.4.2", 3), ("2.5.0", 3), ("2.7.0", 15), ("2.5.0", 13)):
+        for version, status in (("1.5.0", 3), ("2.5.0", 3), ("2.7.0", 15), ("2.5.0", 13)):
             async with connected(port, DATABASE, version=version) as client:
                 xid, commits = await client.begin(), status == 13
                 sound, lost = [(await client.join(xid, mode=wire.XA)).fields[0] for _ in range(2)]
@@ -253,6 +253,46 @@ def test_an_xa_branch_is_sought_at_every_process_of_its_application(tmp_path: Pa
             assert await twin.commits(xid)
             assert (await coordinator_of(served).status(xid, wait_s=30)).state == pb.COMMITTED
             assert len(returned.orders) == 1
+
+    with_port(tmp_path, body)
+
+
+def test_only_clients_that_hide_a_lost_xa_branch_cannot_join_with_xa(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """Their AT and TCC branches join, and so do the XA branches of Go's client, which sends 1.1."""
+
+    async def body(_: Served, port: int) -> None:
+        for version in ("1.1.0", "1.2.0", "1.5.0", *VERSIONS):
+            async with connected(port, DATABASE, version=version) as client:
+                xid, is_old = await client.begin(), version in ("1.2.0", "1.4.2")
+                for mode in (wire.AT, wire.TCC):
+                    assert (await client.join(xid, mode=mode)).fields[0]
+                joined = await client.join(xid, mode=wire.XA)
+                assert (joined.code == Code.JOIN_FAILED) == (not joined.fields[0]) == is_old
+                assert ("upgrade the client of shop" in joined.message) == is_old
+
+    with_port(tmp_path, body)
+    assert "rejected an XA branch" in caplog.text
+
+
+def test_an_old_process_never_confirms_the_xa_branch_of_another(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The commit waits for a newer process of the application, and says so."""
+    monkeypatch.setattr(limits, "EFFECT_S", 0.05)
+
+    async def body(served: Served, port: int) -> None:
+        coordinator = coordinator_of(served)
+        async with connected(port, DATABASE) as joiner:
+            await joiner.join(xid := await joiner.begin(), mode=wire.XA)
+        async with connected(port, DATABASE, version="1.4.2") as old:
+            assert not await old.commits(xid)
+            while "before 1.5" not in (await coordinator.show(xid)).obstacle:
+                await asyncio.sleep(0.02)
+            async with connected(port, DATABASE) as new:
+                assert (await coordinator.status(xid, wait_s=30)).state == pb.COMMITTED
+                assert (len(old.orders), len(new.orders)) == (0, 1)
 
     with_port(tmp_path, body)
 
