@@ -238,7 +238,8 @@ def test_old_transactions_go_on(version: str, tmp_path: Path) -> None:
     assert run_forked("fsck", "--data-dir", data_dir).returncode == 0
     records = run_forked("wal", "inspect", data_dir, "--records").stdout
     assert "joined by db, with 1 locks" in records
-    node = NodeProcess(tmp_path / "node-1")
+    # The outcomes in these directories are older than the default of seven days.
+    node = NodeProcess(tmp_path / "node-1", "--transactions-ids-kept-days", "3650")
 
     async def check() -> None:
         async with ssgovern.connect(node.address, timeout=60.0) as registry:
