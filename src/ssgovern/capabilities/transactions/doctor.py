@@ -13,17 +13,7 @@ from ssgovern.server.health.findings import Finding
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
-    """Warn before ids fill their limit, and count each namespace's stuck transactions."""
-    # All namespaces share that limit.
-    for registry in visit.namespaces[:1]:
-        if (used := await TransactionOperator(registry).ids_used()) >= IDS_USED_WARNING:
-            yield Finding(
-                "transactions-ids",
-                "warning",
-                "new sagas and messages are rejected once their ids fill transactions.ids_max",
-                f"{MORE_IDS}.",
-                f"{used:.0%} full",
-            )
+    """Count each namespace's stuck transactions, and warn before ids fill their limit."""
     for registry in visit.namespaces:
         found = await TransactionOperator(registry).unfinished("", 3, only_stuck=True)
         if found.stuck:
@@ -37,4 +27,14 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                     " one."
                 ),
                 "; ".join(f"{each.id}: {each.problem}" for each in found.transactions),
+            )
+    # All namespaces share transactions.ids_max.
+    for registry in visit.namespaces[:1]:
+        if (used := await TransactionOperator(registry).ids_used()) >= IDS_USED_WARNING:
+            yield Finding(
+                "transactions-ids",
+                "warning",
+                "new sagas and messages are rejected once their ids fill transactions.ids_max",
+                f"{MORE_IDS}.",
+                f"{used:.0%} full",
             )
