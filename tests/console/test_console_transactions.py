@@ -110,7 +110,8 @@ def test_a_restore_holds_orders_until_a_retry(bank: Bank, tmp_path: Path) -> Non
     undecided = in_thread(begin())
     bank.command("backup", backup)
     bank.command("transactions", "abort", undecided)
-    assert "3 held" in run_forked("restore", backup, "--data-dir", str(tmp_path / "node")).stdout
+    options = "--data-dir", str(tmp_path / "node"), "--revive-credentials"
+    assert "3 held" in run_forked("restore", backup, *options).stdout
     node = NodeProcess(tmp_path / "node")
 
     async def check() -> None:
