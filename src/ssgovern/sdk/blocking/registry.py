@@ -6,8 +6,6 @@ Open clients are closed at exit, so that their ephemeral instances are removed i
 from __future__ import annotations
 
 import asyncio
-import atexit
-import contextlib
 import os
 from collections.abc import Callable, Iterable, Sequence
 from types import TracebackType
@@ -16,9 +14,10 @@ from typing import Self
 from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance
 from ssgovern.runtime import Runtime
+from ssgovern.sdk.blocking.connection import ProcessConnection
 from ssgovern.sdk.blocking.registration import Registration
 from ssgovern.sdk.blocking.subscription import EventFeed, PrefixSubscription, Subscription
-from ssgovern.sdk.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
+from ssgovern.sdk.blocking.thread import LoopThread
 from ssgovern.sdk.blocking.wrappers import makes, waits, waits_for
 from ssgovern.sdk.client import registry as client
 from ssgovern.sdk.client.connecting.tls import TlsOption
@@ -34,43 +33,29 @@ class Registry(BlockingConfigCalls, BlockingTransactionCalls):
 
     def __init__(self, make: Callable[[], client.Registry]) -> None:
         self._make = make
-        self._thread: LoopThread | None = None
-        self._inner: client.Registry | None = None
+        self._connection: ProcessConnection | None = None
 
     def __repr__(self) -> str:
-        return f"<blocking {self._inner!r}>" if self._inner else "<blocking Registry not open>"
+        client = getattr(self._connection, "client", None)
+        return f"<blocking {client!r}>" if client else "<blocking Registry not open>"
 
     # --- lifecycle -------------------------------------------------------------------------
 
     def open(self) -> None:
-        """Start to connect; `with` calls it."""
-        if self._thread is not None:
+        """Start to connect; `with` calls it. A forked child gets a connection of its own."""
+        if self._connection is not None:
             raise ClosedError("a client can be opened only once; connect again")
-        # Set before opening, because callbacks may use the client during `open`.
-        self._thread = thread = LoopThread()
+        self._connection = ProcessConnection(self._make)
         try:
-            self._inner = thread.call_sync(self._make)
-            thread.call(self._inner.open())
+            self._connection.open()
         except BaseException:
-            self._thread = None
-            thread.end()
+            self._connection = None
             raise
-        atexit.register(self.close)
 
     def close(self) -> None:
-        """End the session and the thread. Does nothing in a forked child."""
-        thread, inner = self._thread, self._inner
-        if thread is None or inner is None or not thread.is_alive:
-            atexit.unregister(self.close)
-            return
-        thread.check_caller()
-        atexit.unregister(self.close)
-        try:
-            # Another thread may be closing the client too, and may finish first.
-            with contextlib.suppress(ClosedError):
-                thread.call(inner.close(), CLOSE_TIMEOUT_S + sum(inner._finishing.values()))
-        finally:
-            thread.end()
+        """End the session and the thread. A forked child ends only its own."""
+        if self._connection is not None:
+            self._connection.close()
 
     def __enter__(self) -> Self:
         self.open()
@@ -84,10 +69,13 @@ class Registry(BlockingConfigCalls, BlockingTransactionCalls):
     ) -> None:
         self.close()
 
-    def _opened(self) -> tuple[LoopThread, client.Registry]:
-        if self._thread is None or self._inner is None:
+    def _connected(self) -> ProcessConnection:
+        if self._connection is None:
             raise ClosedError("the client is not open; use it with `with`")
-        return self._thread, self._inner
+        return self._connection
+
+    def _opened(self) -> tuple[LoopThread, client.Registry]:
+        return self._connected().opened()
 
     @property
     def connection(self) -> ConnectionState:
@@ -151,16 +139,9 @@ class Registry(BlockingConfigCalls, BlockingTransactionCalls):
     cluster_candidates = waits(client.Registry.cluster_candidates)
 
 
-def usable_here(registry: Registry) -> Registry:
-    """Return a client; or a new, unopened one like it, if it was opened before a fork."""
-    thread = registry._thread
-    is_inherited = thread is not None and thread._process != os.getpid()
-    return Registry(registry._make) if is_inherited else registry
-
-
 def asynchronous(registry: Registry) -> tuple[client.Registry, asyncio.AbstractEventLoop]:
     """Open a client if necessary; return the asynchronous client inside it, and its loop."""
-    if registry._thread is None:
+    if registry._connection is None:
         registry.open()
     thread, inner = registry._opened()
     return inner, thread._loop

@@ -40,15 +40,25 @@ class LoopThread:
 
     @property
     def is_alive(self) -> bool:
-        return self._process == os.getpid() and self._thread.is_alive
+        return not self.is_inherited and self._thread.is_alive
+
+    @property
+    def is_inherited(self) -> bool:
+        """Whether the thread belongs to a process that this one was forked from."""
+        return self._process != os.getpid()
+
+    @property
+    def is_current(self) -> bool:
+        """Whether the caller runs in this thread. A forked child may reuse the thread's id."""
+        return not self.is_inherited and self._thread.is_current
 
     def check_caller(self) -> None:
         """Raise if a call would hang: from the loop's own thread, or in a forked child."""
-        if self._thread.is_current:
+        if self.is_current:
             raise RuntimeError("a blocking call from within a callback would wait for itself")
-        if os.getpid() != self._process:
+        if self.is_inherited:
             raise ClosedError(
-                "the client belongs to the process this one was forked from; connect again here"
+                "this object belongs to the process this one was forked from; create it again here"
             )
 
     def call(self, coroutine: Coroutine[Any, Any, T], timeout: float | None = None) -> T:

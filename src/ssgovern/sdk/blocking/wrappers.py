@@ -12,7 +12,6 @@ import contextlib
 import functools
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
-from operator import attrgetter
 from types import TracebackType
 from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
 
@@ -57,7 +56,7 @@ class Wrapper(Generic[I]):
             async with asyncio.timeout(timeout):
                 return await wait()
 
-        return self._thread.call(bounded())
+        return self._opened()[0].call(bounded())
 
 
 class StreamWrapper(Wrapper[I], ABC):
@@ -108,7 +107,9 @@ def reads(kind: type, name: str, *, on_loop: bool = False) -> Attribute[Any]:
     Set `on_loop` if the value is computed from mutable state and therefore must be read in the
     client's thread.
     """
-    read = attrgetter(f"_inner.{name}")
+
+    def read(self: Wrapper[Any]) -> Any:
+        return getattr(self._opened()[1], name)
 
     def read_on_loop(self: Wrapper[Any]) -> Any:
         return self._thread.call_sync(lambda: read(self))

@@ -7,6 +7,7 @@ from collections.abc import Callable, Mapping, Sequence
 from typing import Any, TypeVar, overload
 
 from ssgovern.model import DEFAULT_GROUP
+from ssgovern.sdk.blocking.connection import ProcessConnection
 from ssgovern.sdk.blocking.thread import LoopThread
 from ssgovern.sdk.blocking.wrappers import Attribute, Wrapper, closes, reads, runs, waits
 from ssgovern.sdk.client import registry as client
@@ -15,7 +16,9 @@ from ssgovern.sdk.configuration.config import OnChange
 from ssgovern.sdk.configuration.configuration import (
     Configuration as AsyncConfiguration,
 )
+from ssgovern.sdk.configuration.configuration import item_source
 from ssgovern.sdk.configuration.layers import ConfigLayers as AsyncConfigLayers
+from ssgovern.sdk.configuration.live import LiveValue
 from ssgovern.sdk.configuration.prefix import ConfigChange
 from ssgovern.sdk.configuration.prefix import ConfigPrefix as AsyncConfigPrefix
 from ssgovern.sdk.configuration.values import (
@@ -23,9 +26,27 @@ from ssgovern.sdk.configuration.values import (
 )
 
 T = TypeVar("T")
+L = TypeVar("L", bound=LiveValue)
 
 
-class Config(Wrapper[AsyncConfig[T]]):
+class _Live(Wrapper[L]):
+    """A live value that also follows changes in forked children."""
+
+    def __init__(
+        self, connection: ProcessConnection, inner: L, labels: Mapping[str, str] | None, key: str
+    ) -> None:
+        super().__init__(connection.opened()[0], inner)
+        self._connection = connection
+        own = dict(labels or {})
+        connection.keep_live(
+            inner, lambda client, group: item_source(client.capability("config"), group, own, key)
+        )
+
+    def _opened(self) -> tuple[LoopThread, L]:
+        return self._connection.opened()[0], self._inner
+
+
+class Config(_Live[AsyncConfig[T]]):
     """The live value of one item. This is the blocking form of `ssgovern.Config`."""
 
     name: Attribute[str] = reads(AsyncConfig, "name")
@@ -35,7 +56,7 @@ class Config(Wrapper[AsyncConfig[T]]):
 
     def on_change(self, listener: OnChange[T]) -> None:
         """Call or await a function with the old and the new value, in the client's thread."""
-        self._thread.call_sync(lambda: self._inner.on_change(listener))
+        self._opened()[0].call_sync(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> T:
         """Wait for the next new value, and return it. Raises TimeoutError."""
@@ -44,7 +65,7 @@ class Config(Wrapper[AsyncConfig[T]]):
     close = closes(runs(AsyncConfig[Any].close))
 
 
-class ConfigLayers(Wrapper[AsyncConfigLayers[T]]):
+class ConfigLayers(_Live[AsyncConfigLayers[T]]):
     """The merged value of several items. This is the blocking form of `ssgovern.ConfigLayers`."""
 
     fault: Attribute[str] = reads(AsyncConfigLayers, "fault")
@@ -53,7 +74,7 @@ class ConfigLayers(Wrapper[AsyncConfigLayers[T]]):
 
     def on_change(self, listener: OnChange[T]) -> None:
         """Call or await a function with the old and the new value, in the client's thread."""
-        self._thread.call_sync(lambda: self._inner.on_change(listener))
+        self._opened()[0].call_sync(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> T:
         """Wait for the next new value, and return it. Raises TimeoutError."""
@@ -62,7 +83,7 @@ class ConfigLayers(Wrapper[AsyncConfigLayers[T]]):
     close = closes(runs(AsyncConfigLayers[Any].close))
 
 
-class ConfigPrefix(Wrapper[AsyncConfigPrefix[T]]):
+class ConfigPrefix(_Live[AsyncConfigPrefix[T]]):
     """The live items under a prefix. This is the blocking form of `ssgovern.ConfigPrefix`."""
 
     prefix: Attribute[str] = reads(AsyncConfigPrefix, "prefix")
@@ -73,7 +94,7 @@ class ConfigPrefix(Wrapper[AsyncConfigPrefix[T]]):
 
     def on_change(self, listener: Callable[[ConfigChange[T]], object]) -> None:
         """Call or await a function with the items that changed, in the client's thread."""
-        self._thread.call_sync(lambda: self._inner.on_change(listener))
+        self._opened()[0].call_sync(lambda: self._inner.on_change(listener))
 
     def changed(self, timeout: float | None = None) -> Mapping[str, T]:
         """Wait for the next change, and return the values of all items. Raises TimeoutError."""
@@ -114,6 +135,10 @@ class Configuration(Wrapper[AsyncConfiguration]):
 
 class BlockingConfigCalls(ABC):
     """The configuration calls of the blocking `Registry`."""
+
+    @abstractmethod
+    def _connected(self) -> ProcessConnection:
+        """Return the client's connection. Raises ClosedError."""
 
     @abstractmethod
     def _opened(self) -> tuple[LoopThread, client.Registry]:
@@ -183,7 +208,7 @@ class BlockingConfigCalls(ABC):
                 timeout=timeout,
             )
         )
-        return Config(thread, config)
+        return Config(self._connected(), config, labels, key)
 
     def config_layers(
         self,
@@ -211,7 +236,7 @@ class BlockingConfigCalls(ABC):
             profiles=profiles,
             timeout=timeout,
         )
-        return ConfigLayers(thread, thread.call(layers))
+        return ConfigLayers(self._connected(), thread.call(layers), labels, key)
 
     @overload
     def config_prefix(
@@ -267,4 +292,4 @@ class BlockingConfigCalls(ABC):
                 timeout=timeout,
             )
         )
-        return ConfigPrefix(thread, found)
+        return ConfigPrefix(self._connected(), found, labels, key)

@@ -6,7 +6,6 @@ version that cannot be converted is logged, shown in `fault` and reported to the
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from typing import Generic, TypeVar, cast
@@ -15,7 +14,7 @@ from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import Usage
 from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
-from ssgovern.sdk.configuration.listeners import Listeners
+from ssgovern.sdk.configuration.live import LiveValue
 from ssgovern.sdk.configuration.reading import Reader
 from ssgovern.sdk.configuration.values import ConfigVersion
 
@@ -26,7 +25,7 @@ T = TypeVar("T")
 OnChange = Callable[[T, T], object]
 
 
-class Config(Generic[T]):
+class Config(LiveValue, Generic[T]):
     """The present value of an item. Made by `Registry.config`."""
 
     __module__ = "ssgovern"
@@ -34,6 +33,7 @@ class Config(Generic[T]):
     def __init__(
         self, source: ItemSource, topic: ServiceKey, reader: Reader[T], default: T | None
     ) -> None:
+        super().__init__(topic.service)
         self.name = topic.service
         self.fault = ""
         """The error that keeps the newest version from being used; empty if there is none."""
@@ -41,16 +41,10 @@ class Config(Generic[T]):
         self._default = default
         self._value: T | None = default
         self._version: ConfigVersion | None = None
-        self._listeners = Listeners(self.name)
-        self._changed = asyncio.Event()
         self._follower = ItemFollower(
-            source,
-            [topic],
-            self._on_versions,
-            self._on_failed,
-            self._usage_of,
-            self._listeners.close,
+            source, [topic], self._on_versions, self._on_failed, self._usage_of, self._on_closed
         )
+        self._followers.append(self._follower)
 
     def __repr__(self) -> str:
         number = "default" if self._version is None else f"version {self._version.version}"
@@ -59,6 +53,7 @@ class Config(Generic[T]):
     @property
     def value(self) -> T:
         """The parsed content. An update replaces this object and never mutates it."""
+        self._check_process()
         return cast("T", self._value)
 
     @property
@@ -75,10 +70,6 @@ class Config(Generic[T]):
         await self._changed.wait()
         self._changed.clear()
         return self.value
-
-    def close(self) -> None:
-        """Stop following the item. The last value stays readable."""
-        self._follower.close()
 
     async def open(self, timeout_s: float) -> None:
         """Subscribe, and wait for the first value.

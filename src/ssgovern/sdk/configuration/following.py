@@ -94,7 +94,7 @@ class ItemFollower:
         """The versions in use, by item name."""
         self._watches, self._identity, self._fetch, self._find, self._is_own_name, _ = source
         self._is_in_trial = source.is_in_trial
-        self._targets = tuple(targets)
+        self.targets = tuple(targets)
         self._on_versions = on_versions
         self._on_failed = on_failed
         self._usage_of = usage_of
@@ -116,9 +116,7 @@ class ItemFollower:
         self._completing: asyncio.Task[None] | None = None
 
     def __repr__(self) -> str:
-        return (
-            f"<Following {', '.join(map(_name_of, self._targets))} versions={len(self.versions)}>"
-        )
+        return f"<Following {', '.join(map(_name_of, self.targets))} versions={len(self.versions)}>"
 
     async def open(self, timeout_s: float) -> None:
         """Subscribe, and wait for the initial versions.
@@ -128,7 +126,7 @@ class ItemFollower:
         """
         deadline = asyncio.get_running_loop().time() + timeout_s
         try:
-            for target in self._targets:
+            for target in self.targets:
                 self._opened.append(self._watches.open(target, self))
             for watch in self._opened:
                 await self._wait_loaded(watch, deadline)
@@ -140,6 +138,29 @@ class ItemFollower:
         except BaseException:
             self.close()
             raise
+
+    def resume(self, source: ItemSource) -> None:
+        """Subscribe through a forked child's own client. The inherited versions stay in use."""
+        self._watches, self._identity, self._fetch, self._find, self._is_own_name, _ = source
+        self._pending, self._unfetched = {}, {}
+        self._fetching = self._completing = None
+        self._opened = [self._watches.open(target, self) for target in self.targets]
+
+    async def catch_up(self) -> None:
+        """After `resume`, wait for a node, and apply the changes that were made since the fork."""
+        for watch in self._opened:
+            await watch.settled.wait()
+        if not self._opened or any(watch.error for watch in self._opened):
+            return
+        for view in self.views:
+            self._receive(view)
+        for name in self.versions:
+            if self._view_of(name) is None:
+                # A new subscription to a prefix does not mention deleted items.
+                self._pending[name] = ItemState(None, self._used[name].at)
+        self._apply_pending()
+        if self._fetching is not None:
+            await asyncio.shield(self._fetching)
 
     def close(self) -> None:
         """Stop following the items."""
@@ -195,7 +216,7 @@ class ItemFollower:
             return None
         if received is None or received.version == usage.version:
             return Usage(usage.version, warning=usage.warning)
-        if received.content is None and isinstance(self._targets[0], Pattern):
+        if received.content is None and isinstance(self.targets[0], Pattern):
             # The prefix matches a secret item that this program may not read. Do not report that as
             # a rejected version.
             return Usage(usage.version)
@@ -328,7 +349,7 @@ class ItemFollower:
             target.service == name
             if isinstance(target, ServiceKey)
             else name.startswith(target.prefix)
-            for target in self._targets
+            for target in self.targets
         )
 
     # --- the rest of a release -------------------------------------------------------------
@@ -381,7 +402,7 @@ class ItemFollower:
                 self._pending.setdefault(name, found)
 
     def _view_of(self, name: str) -> TopicView[ReceivedDocument] | None:
-        target = self._targets[0]
+        target = self.targets[0]
         key = ServiceKey(target.namespace, target.group, name)
         return next((each.views[key] for each in self._opened if key in each.views), None)
 
@@ -410,7 +431,7 @@ class ItemFollower:
         try:
             version = await self._fetch(name, pushed.version.version)
         except PermissionDeniedError:
-            is_prefix = any(isinstance(each, Pattern) for each in self._targets)
+            is_prefix = any(isinstance(each, Pattern) for each in self.targets)
             if not (self._is_open or is_prefix):
                 raise
             # This program may not read the secret. Continue with the version's metadata only, so

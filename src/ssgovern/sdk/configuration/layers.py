@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Generic, NamedTuple, TypeVar, cast
@@ -17,8 +17,8 @@ from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.topics import Usage, split_group
 from ssgovern.sdk.configuration.config import OnChange
-from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
-from ssgovern.sdk.configuration.listeners import Listeners
+from ssgovern.sdk.configuration.following import ItemFollower
+from ssgovern.sdk.configuration.live import LiveValue, SourceOf
 from ssgovern.sdk.configuration.profiles import is_series
 from ssgovern.sdk.configuration.reading import Parsed, Reader
 from ssgovern.sdk.configuration.tree import EMPTY, relaxed, walk
@@ -92,21 +92,18 @@ def scoped_items(
             yield from ((scope, in_group, prefix + name) for name in names)
 
 
-class ConfigLayers(Generic[T]):
+class ConfigLayers(LiveValue, Generic[T]):
     """The merged value of several items. Made by `Registry.config_layers`."""
 
     __module__ = "ssgovern"
 
     def __init__(
         self,
-        source_of: Callable[[str], ItemSource],
+        source_of: SourceOf,
         scopes: Mapping[ServiceKey, str],
         reader: Reader[T],
     ) -> None:
-        """`scopes` maps each layer's topic to its scope, lowest precedence first.
-
-        `source_of` returns the item source for a group name.
-        """
+        """`scopes` maps each layer's topic to its scope, lowest precedence first."""
         self._layers = [_Layer(topic, scope) for topic, scope in scopes.items()]
         self._in_use: dict[ServiceKey, _Layer] | None = None
         """Each layer as it was when `value` was last merged from it; None before the first merge.
@@ -115,22 +112,22 @@ class ConfigLayers(Generic[T]):
         """The current error, if it cannot be attributed to a single layer; otherwise empty."""
         self._reader = reader
         self._value: T | None = None
-        self._listeners = Listeners(repr(self))
-        self._changed = asyncio.Event()
+        super().__init__(repr(self))
         groups: dict[str, dict[str, _Layer]] = {}
         for layer in self._layers:
             groups.setdefault(split_group(layer.topic.group)[1], {})[layer.topic.service] = layer
-        self._followers = {
+        self._layers_of = {
             ItemFollower(
                 source_of(group),
                 [layer.topic for layer in layers.values()],
                 partial(self._on_versions, layers),
                 self._on_failed,
                 partial(self._usage_of, layers),
-                self._listeners.close,
+                self._on_closed,
             ): layers
             for group, layers in groups.items()
         }
+        self._followers.extend(self._layers_of)
 
     def __repr__(self) -> str:
         return f"<ConfigLayers {' < '.join(layer.topic.service for layer in self._layers)}>"
@@ -144,6 +141,7 @@ class ConfigLayers(Generic[T]):
     @property
     def value(self) -> T:
         """The merged value. An update replaces this object and never mutates it."""
+        self._check_process()
         return cast("T", self._value)
 
     def explain(self, path: str) -> Origin:
@@ -172,11 +170,6 @@ class ConfigLayers(Generic[T]):
         self._changed.clear()
         return self.value
 
-    def close(self) -> None:
-        """Stop following the items. The last value stays readable."""
-        for follower in self._followers:
-            follower.close()
-
     async def open(self, timeout_s: float) -> None:
         """Subscribe, and wait for the first value. Raises the same errors as `Config.open`."""
         now = asyncio.get_running_loop().time
@@ -184,7 +177,7 @@ class ConfigLayers(Generic[T]):
         try:
             for follower in self._followers:
                 await follower.open(deadline - now())
-            for follower, layers in self._followers.items():
+            for follower, layers in self._layers_of.items():
                 for name, version in follower.versions.items():
                     try:
                         layers[name].load(version, self._reader)
@@ -205,7 +198,7 @@ class ConfigLayers(Generic[T]):
         self._in_use = {layer.topic: replace(layer) for layer in self._layers}
         # Report every layer's status to the nodes, because a change to one layer can make a
         # rejected version of another layer valid.
-        for follower, layers in self._followers.items():
+        for follower, layers in self._layers_of.items():
             follower.report(layers)
         return value
 

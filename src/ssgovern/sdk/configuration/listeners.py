@@ -37,6 +37,10 @@ class Listeners:
             # A change belongs to no request, so the listener must not inherit a lane or a trace.
             asyncio.get_running_loop().call_soon(_Delivery(listener, change), context=Context())
 
+    def restart(self) -> None:
+        """Forget the calls that were running or waiting when this process was forked."""
+        self._listeners = [_Listener(old.function, self._name) for old in self._listeners]
+
     def close(self) -> None:
         """Cancel the asynchronous listeners that still run, and drop their waiting changes."""
         for listener in self._listeners:
@@ -56,7 +60,7 @@ class _Delivery:
 
 class _Listener:
     def __init__(self, function: Callable[..., object], name: str) -> None:
-        self._function, self._name = function, name
+        self.function, self._name = function, name
         self._waiting: deque[tuple[object, ...]] = deque(maxlen=_CHANGES_WAITING_MAX)
         self._running: asyncio.Future[object] | None = None
         self._is_closed = False
@@ -77,7 +81,7 @@ class _Listener:
     def _call_next(self) -> None:
         while self._waiting and self._running is None and not self._is_closed:
             try:
-                result = self._function(*self._waiting.popleft())
+                result = self.function(*self._waiting.popleft())
             except Exception as error:  # noqa: BLE001 (the program's code may raise anything)
                 self._report(error)
                 continue

@@ -7,7 +7,6 @@ that the program parses it into (`model`), the item keeps its last valid value a
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -18,7 +17,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern
 from ssgovern.model.topics import Usage
 from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
-from ssgovern.sdk.configuration.listeners import Listeners
+from ssgovern.sdk.configuration.live import LiveValue
 from ssgovern.sdk.configuration.reading import Reader
 from ssgovern.sdk.configuration.values import ConfigVersion
 
@@ -39,15 +38,15 @@ class ConfigChange(Generic[T]):
     removed: Mapping[str, T]
 
 
-class ConfigPrefix(Generic[T]):
+class ConfigPrefix(LiveValue, Generic[T]):
     """The values of all items under a prefix. Made by `Registry.config_prefix`."""
 
     __module__ = "ssgovern"
 
     def __init__(self, source: ItemSource, pattern: Pattern, reader: Reader[T]) -> None:
+        super().__init__(f"{pattern.prefix}*")
         self.prefix = pattern.prefix
-        self.values: Mapping[str, T] = MappingProxyType({})
-        """The parsed items, sorted by name."""
+        self._values: Mapping[str, T] = MappingProxyType({})
         self.versions: Mapping[str, ConfigVersion] = MappingProxyType({})
         """The versions that `values` come from."""
         self.faults: Mapping[str, str] = MappingProxyType({})
@@ -55,19 +54,19 @@ class ConfigPrefix(Generic[T]):
         self.fault = ""
         """The error that prevents updates from being received; empty if there is none."""
         self._reader = reader
-        self._listeners = Listeners(f"{self.prefix}*")
-        self._changed = asyncio.Event()
         self._follower = ItemFollower(
-            source,
-            [pattern],
-            self._on_versions,
-            self._on_failed,
-            self._usage_of,
-            self._listeners.close,
+            source, [pattern], self._on_versions, self._on_failed, self._usage_of, self._on_closed
         )
+        self._followers.append(self._follower)
 
     def __repr__(self) -> str:
-        return f"<ConfigPrefix {self.prefix}* items={len(self.values)} faults={len(self.faults)}>"
+        return f"<ConfigPrefix {self.prefix}* items={len(self._values)} faults={len(self.faults)}>"
+
+    @property
+    def values(self) -> Mapping[str, T]:
+        """The parsed items, sorted by name."""
+        self._check_process()
+        return self._values
 
     def on_change(self, listener: Callable[[ConfigChange[T]], object]) -> None:
         """Call or await `listener(change)` whenever items are added, changed or removed."""
@@ -78,10 +77,6 @@ class ConfigPrefix(Generic[T]):
         await self._changed.wait()
         self._changed.clear()
         return self.values
-
-    def close(self) -> None:
-        """Stop following the items. The last values stay readable."""
-        self._follower.close()
 
     async def open(self, timeout_s: float) -> None:
         """Subscribe, and wait for all initial values. Raises UnavailableError."""
@@ -120,7 +115,7 @@ class ConfigPrefix(Generic[T]):
                 (added if before is None else changed)[name] = value
                 values[name], kept[name] = value, version
         change = ConfigChange(*map(MappingProxyType[str, T], (added, changed, removed)))
-        self.values = MappingProxyType(dict(sorted(values.items())))
+        self._values = MappingProxyType(dict(sorted(values.items())))
         self.versions = MappingProxyType(dict(sorted(kept.items())))
         self.faults = MappingProxyType(faults)
         return change

@@ -330,9 +330,8 @@ def test_a_callback_cannot_close_its_own_client(served: NodeThread) -> None:
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
-def test_a_forked_process_is_told_to_connect_again(served: NodeThread) -> None:
-    """Calls in a forked child fail instead of hanging, since the client's thread is not
-    inherited."""
+def test_a_forked_process_is_told_to_subscribe_again(served: NodeThread) -> None:
+    """In a forked child the client works, and a subscription fails instead of being stale."""
     served.node.put(ORDERS, instance(1))
     with connect(served) as registry, registry.subscribe("orders") as orders:
         child = os.fork()
@@ -346,13 +345,12 @@ def test_a_forked_process_is_told_to_connect_again(served: NodeThread) -> None:
 def _end_as_expected(
     registry: ssgovern.blocking.Registry, orders: ssgovern.blocking.Subscription
 ) -> None:
-    """In a forked child, exit with 0 if every call is rejected; a signal ends it if it hangs."""
-    refused = 0
+    """In a forked child, exit with 0 if only the subscription fails; a signal ends a hang."""
+    refused, is_served = 0, False
     try:
         signal.signal(signal.SIGALRM, signal.SIG_DFL)
         signal.alarm(int(TIMEOUT_S))
         calls: list[Callable[[], object]] = [
-            lambda: registry.get("orders"),
             orders.choose,
             lambda: orders.instances,
         ]
@@ -360,10 +358,11 @@ def _end_as_expected(
             try:
                 call()
             except ClosedError as error:
-                refused += "connect again" in str(error)
+                refused += "create it again" in str(error)
+        is_served = ids(registry.get("orders")) == ["i1"]
         registry.close()
     finally:
-        os._exit(0 if refused == 3 else 1)
+        os._exit(0 if refused == 2 and is_served else 1)
 
 
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")

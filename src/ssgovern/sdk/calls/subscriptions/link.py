@@ -138,8 +138,6 @@ class RegistryLink:
             if "cache_dir" not in options:
                 options["cache_dir"] = default_cache_dir(options)
             client = self._owned = blocking.connect(**options)
-        elif (usable := blocking.usable_here(client)) is not client:
-            client = self._owned = usable
         return blocking.asynchronous(client)
 
 
