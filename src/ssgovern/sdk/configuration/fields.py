@@ -191,7 +191,9 @@ def _of_pydantic(class_: Any) -> Kind:
         fields |= {path[0]: Field(Any, is_required=False) for path in paths if len(path) > 1}
         if keys := [path[0] for path in paths if len(path) == 1]:
             is_required = each.is_required() and len(keys) == len(paths)
-            fields[keys[0]] = Field(each.annotation, is_required, (*keys[1:], name), reads)
+            # A `.env` file that became an item still has the prefix of its settings class.
+            aliases = (*keys[1:], name, config.get("env_prefix", "") + name)
+            fields[keys[0]] = Field(each.annotation, is_required, aliases, reads)
     if getattr(class_, "__pydantic_root_model__", False):
         root = fields["root"]
         kind = kind_of(root.hint)

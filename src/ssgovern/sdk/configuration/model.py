@@ -22,6 +22,7 @@ from ssgovern.sdk.configuration.scalars import (
     choice,
     scalar,
 )
+from ssgovern.sdk.configuration.settings_sources import without_overridden
 from ssgovern.sdk.configuration.tree import (
     EMPTY,
     Bare,
@@ -182,6 +183,8 @@ class Converter:
             raise MismatchError("a mapping")
         if not self._is_typed:
             tree = {str(key).replace("-", "_"): each for key, each in tree.items()} | tree
+        elif kind.model is not None:
+            tree = without_overridden(tree, kind)
         self._declared.update(kind.fields)
         given = {}
         for name, field in kind.fields.items():
