@@ -141,10 +141,10 @@ def test_a_publisher_learns_of_a_misspelt_key(
     with ssgovern.blocking.connect(server, client_name="till", cache_dir=None) as registry:
         names = ["shop.yaml"] if follow == "config_layers" else "shop.yaml"
         getattr(registry, follow)(names, Shop)
-        warning = "warning: shop.yaml: ignores discont (did you mean discount?): till at"
-        slipped = published("discont: 20")
+        warning = "warning: shop.yaml: ignores discounted (did you mean discount?): till at"
+        slipped = published("discounted: 20")
         assert "1 program has it" in slipped.stdout
         assert warning in slipped.stderr
         assert warning in command("followers", "shop.yaml").stderr
         assert "warning" not in published("{discount: 20, for-others: 1}").stderr
-        assert "warning" not in published("discont: 30", "--secret").stderr
+        assert "warning" not in published("discounted: 30", "--secret").stderr

@@ -19,6 +19,7 @@ _STEP = re.compile(r"[.\[]")
 _BRACKETED = re.compile(r"\[([^\]]*)\](?:\.(.+)|(\[.+))?", re.DOTALL)
 _INDEXED = re.compile(r"(.+?)(\[[0-9]+\].*)", re.DOTALL)
 _SUGGESTIONS_MAX = 20
+_TYPO_CHARS_MIN = 4
 _ANYTHING = kind_of(Any)
 
 
@@ -40,6 +41,8 @@ class Binder:
         """The path of each undeclared key, with the field that was probably meant."""
         self.misspelt: list[str] = []
         """Those of `unknown` that resemble a field."""
+        self.typos: list[str] = []
+        """Those of `misspelt` that are one slip away from a field that the document leaves out."""
         self._secret = secret
 
     def shown(self, key: object) -> str:
@@ -102,6 +105,7 @@ class Binder:
         names = _names_of(kind)
         groups: dict[str, list[Any]] = {}
         extra = {}
+        undeclared = []
         for key, value in entries:
             for head, rest in _splits(str(key)):
                 name = names.get(head) or names.get(relaxed(head))
@@ -112,20 +116,49 @@ class Binder:
                 if kind.extra != "ignored" or kind.has_reader:
                     extra[key] = value
                 if kind.extra != "allowed":
-                    self._add_unknown(str(key), kind, path)
+                    undeclared.append((str(key), value))
+        # The program's own validator may read any key.
+        unset = [] if kind.has_reader else [name for name in kind.fields if name not in groups]
+        for key, value in undeclared:
+            self._add_unknown(
+                key, kind, path, [it for it in unset if _is_typo(key, value, it, kind)]
+            )
         return extra | {
             name: self._bound(parts, kind.field(name), child_path(path, name))
             for name, parts in groups.items()
         }
 
-    def _add_unknown(self, key: str, kind: Kind, path: str) -> None:
-        near = []
-        if len(self.unknown) < _SUGGESTIONS_MAX:
+    def _add_unknown(self, key: str, kind: Kind, path: str, meant: list[str]) -> None:
+        near = meant
+        if not meant and len(self.unknown) < _SUGGESTIONS_MAX:
             near = difflib.get_close_matches(_STEP.split(key)[0][:80], kind.fields, 1, 0.7)
         hint = f" (did you mean {near[0]}?)" if near else ""
         self.unknown.append(child_path(path, self.shown(key)) + hint)
         if near:
             self.misspelt.append(self.unknown[-1])
+        if meant:
+            self.typos.append(self.unknown[-1])
+
+
+def _is_typo(key: str, value: Any, name: str, kind: Kind) -> bool:
+    """Whether a key is a field's name with one letter added, dropped, replaced or moved by one.
+
+    Short names and numbered ones resemble each other by chance: `mode` and `node`, `db` and `db2`.
+    """
+    head = _STEP.split(key)[0]
+    typed, wanted = relaxed(head), relaxed(name)
+    if abs(len(typed) - len(wanted)) > 1 or len(wanted) < _TYPO_CHARS_MIN:
+        return False
+    is_section = isinstance(value, dict) or key.startswith(f"{head}.")
+    if is_section != (kind.field(name).form in ("record", "mapping")):
+        return False
+    left, right = typed, wanted
+    while left and left[:1] == right[:1]:
+        left, right = left[1:], right[1:]
+    if left[:1].isdigit() or right[:1].isdigit():
+        return False
+    is_replaced = left[1:] == right[1:] and len(wanted) > _TYPO_CHARS_MIN
+    return is_replaced or left[1:] == right or left in (right[1:], right[1::-1] + right[2:])
 
 
 def _untagged(tree: Any) -> Any:

@@ -21,6 +21,7 @@ from ssgovern.sdk.configuration.layers import ConfigLayers as AsyncConfigLayers
 from ssgovern.sdk.configuration.live import LiveValue
 from ssgovern.sdk.configuration.prefix import ConfigChange
 from ssgovern.sdk.configuration.prefix import ConfigPrefix as AsyncConfigPrefix
+from ssgovern.sdk.configuration.reading import Variables
 from ssgovern.sdk.configuration.values import (
     ConfigVersion,
 )
@@ -160,7 +161,7 @@ class BlockingConfigCalls(ABC):
         default: T | None = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
-        variables: Mapping[str, str] | None = ...,
+        variables: Variables = ...,
         profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> Config[T]: ...
@@ -175,7 +176,7 @@ class BlockingConfigCalls(ABC):
         default: Any = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
-        variables: Mapping[str, str] | None = ...,
+        variables: Variables = ...,
         profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> Config[Any]: ...
@@ -189,7 +190,7 @@ class BlockingConfigCalls(ABC):
         default: Any = None,
         labels: Mapping[str, str] | None = None,
         key: str = "",
-        variables: Mapping[str, str] | None = None,
+        variables: Variables = None,
         profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> Config[Any]:
@@ -219,7 +220,7 @@ class BlockingConfigCalls(ABC):
         group: str = DEFAULT_GROUP,
         labels: Mapping[str, str] | None = None,
         key: str = "",
-        variables: Mapping[str, str] | None = None,
+        variables: Variables = None,
         profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> ConfigLayers[T]:
@@ -247,7 +248,7 @@ class BlockingConfigCalls(ABC):
         group: str = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
-        variables: Mapping[str, str] | None = ...,
+        variables: Variables = ...,
         profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> ConfigPrefix[T]: ...
@@ -261,7 +262,7 @@ class BlockingConfigCalls(ABC):
         group: str = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
-        variables: Mapping[str, str] | None = ...,
+        variables: Variables = ...,
         profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> ConfigPrefix[Any]: ...
@@ -274,7 +275,7 @@ class BlockingConfigCalls(ABC):
         group: str = DEFAULT_GROUP,
         labels: Mapping[str, str] | None = None,
         key: str = "",
-        variables: Mapping[str, str] | None = None,
+        variables: Variables = None,
         profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> ConfigPrefix[Any]:

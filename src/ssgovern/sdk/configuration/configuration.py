@@ -33,7 +33,7 @@ from ssgovern.sdk.configuration.hazards import codes_in
 from ssgovern.sdk.configuration.layers import ConfigLayers, scoped_items
 from ssgovern.sdk.configuration.limits import CONFIG_REVIEW_MS, CONFIG_REVIEW_MS_MAX
 from ssgovern.sdk.configuration.prefix import ConfigPrefix
-from ssgovern.sdk.configuration.reading import Reader
+from ssgovern.sdk.configuration.reading import Reader, Variables
 from ssgovern.sdk.configuration.releases import ReleaseCalls
 from ssgovern.sdk.configuration.review import as_published, ask_review, reviewed
 from ssgovern.sdk.configuration.values import (
@@ -530,7 +530,7 @@ class ConfigCalls(RegistryBase):
         default: T | None = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
-        variables: Mapping[str, str] | None = ...,
+        variables: Variables = ...,
         profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> Config[T]: ...
@@ -545,7 +545,7 @@ class ConfigCalls(RegistryBase):
         default: Any = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
-        variables: Mapping[str, str] | None = ...,
+        variables: Variables = ...,
         profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> Config[Any]: ...
@@ -559,7 +559,7 @@ class ConfigCalls(RegistryBase):
         default: Any = None,
         labels: Mapping[str, str] | None = None,
         key: str = "",
-        variables: Mapping[str, str] | None = None,
+        variables: Variables = None,
         profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> Config[Any]:
@@ -572,8 +572,9 @@ class ConfigCalls(RegistryBase):
         `labels` and `key` are matched against the audience of a trial. `key` identifies the program
         across restarts and defaults to the host name.
 
-        With `variables`, such as `os.environ`, `${NAME:default}` in values is resolved. `profiles`
-        selects among an item's documents, in place of `spring.profiles.active`.
+        With `variables`, such as `os.environ`, `${NAME:default}` in values is resolved; without
+        them it is a fault, and with False it stays text. `profiles` selects among an item's
+        documents, in place of `spring.profiles.active`.
         """
         client = CapabilityClient(_CAPABILITY, self)
         source = item_source(client, group, labels, key, timeout)
@@ -591,7 +592,7 @@ class ConfigCalls(RegistryBase):
         group: str = DEFAULT_GROUP,
         labels: Mapping[str, str] | None = None,
         key: str = "",
-        variables: Mapping[str, str] | None = None,
+        variables: Variables = None,
         profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> ConfigLayers[T]:
@@ -631,7 +632,7 @@ class ConfigCalls(RegistryBase):
         group: str = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
-        variables: Mapping[str, str] | None = ...,
+        variables: Variables = ...,
         profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> ConfigPrefix[T]: ...
@@ -645,7 +646,7 @@ class ConfigCalls(RegistryBase):
         group: str = ...,
         labels: Mapping[str, str] | None = ...,
         key: str = ...,
-        variables: Mapping[str, str] | None = ...,
+        variables: Variables = ...,
         profiles: Sequence[str] | None = ...,
         timeout: float | None = ...,
     ) -> ConfigPrefix[Any]: ...
@@ -658,7 +659,7 @@ class ConfigCalls(RegistryBase):
         group: str = DEFAULT_GROUP,
         labels: Mapping[str, str] | None = None,
         key: str = "",
-        variables: Mapping[str, str] | None = None,
+        variables: Variables = None,
         profiles: Sequence[str] | None = None,
         timeout: float | None = None,
     ) -> ConfigPrefix[Any]:

@@ -238,8 +238,7 @@ class Converter:
         if tree is EMPTY:
             return ', but the key has no value: remove the key, or write "" for empty text'
         shown = f"{tree!s:.80}" if isinstance(tree, (Bare, Tagged)) else f"{plain(tree)!r:.80}"
-        is_placeholder = self._is_typed and isinstance(tree, str) and "${" in tree
-        return f", not {shown}" + (" (pass `variables=` to resolve it)" if is_placeholder else "")
+        return f", not {shown}"
 
     def _checked(self, build: Callable[[], Any], tree: Any, kind: Kind, path: str) -> Any:
         """Run the model's own code, and turn its exception or exit into a fault of this version."""

@@ -83,6 +83,16 @@ def active_profiles(
     return active
 
 
+def names_profiles(documents: Iterable[Any]) -> bool:
+    """Whether the documents themselves choose the active profiles."""
+    return any(
+        _listed(_spring_settings(document), f"spring.profiles.{key}")
+        for document in documents
+        if not condition_of(document)
+        for key in ("active", "default")
+    )
+
+
 def holds(expression: str, active: Collection[str]) -> bool:
     """Evaluate an expression such as `prod & !(eu | us)`. Raises InvalidArgumentError."""
     tokens = _TOKEN.findall(expression)[::-1]

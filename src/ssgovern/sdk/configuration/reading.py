@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar, cast
+from typing import Any, Generic, Literal, TypeAlias, TypeVar, cast
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.configuration import profiles as spring
@@ -19,12 +19,15 @@ from ssgovern.sdk.configuration.fields import kind_of
 from ssgovern.sdk.configuration.model import Converter
 from ssgovern.sdk.configuration.placeholders import Placeholders
 from ssgovern.sdk.configuration.syntax import is_syntax_error, parse_documents
-from ssgovern.sdk.configuration.tree import EMPTY, ParseError, merged
+from ssgovern.sdk.configuration.tree import EMPTY, ParseError, Unconverted, merged, walk
 from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")
 
 T = TypeVar("T")
+
+Variables: TypeAlias = Mapping[str, str] | Literal[False] | None
+"""The values of placeholders. False keeps placeholders as text, and None makes them a fault."""
 
 _KEYS_SHOWN = 20
 
@@ -60,9 +63,12 @@ class Reader(Generic[T]):
     def __init__(
         self,
         model: type[T] | None,
-        variables: Mapping[str, str] | None = None,
+        variables: Variables = None,
         profiles: Sequence[str] | None = None,
     ) -> None:
+        self._may_keep_placeholders = variables is False or model is Unconverted
+        if variables is False:
+            variables = None
         if variables is not None and not isinstance(cast("object", variables), Mapping):
             raise InvalidArgumentError(
                 "variables: a mapping is needed, such as os.environ", field="variables"
@@ -140,6 +146,8 @@ class Reader(Generic[T]):
         if self._variables is not None:
             documents = [document for each in selected for document in each]
             tree = Placeholders(self._variables, documents, secret=secret).resolved(tree)
+        elif not self._may_keep_placeholders:
+            _refuse_placeholders(tree, secret=secret)
         converter = Converter(secret=secret)
         value = converter.convert(tree, self._hint)
         if converter.binder.unknown:
@@ -164,6 +172,7 @@ class Reader(Generic[T]):
             return str(placeholders.resolved(text))
 
         active = spring.active_profiles(everything, self._profiles, resolve)
+        has_chosen = self._profiles is not None or spring.names_profiles(everything)
         selected = []
         for layer, is_chosen in zip(layers, chooses, strict=True):
             kept = []
@@ -172,15 +181,23 @@ class Reader(Generic[T]):
                     kept.append(document)
                 elif any(spring.holds(each, active) for each in condition):
                     kept.append(spring.without_condition(document))
-                elif self._profiles is None and active == {"default"}:
-                    layer.warn("has documents for profiles, which are skipped: pass `profiles=`")
+                elif not has_chosen and self._sets_fields(document):
+                    raise InvalidArgumentError(
+                        f"{layer.name} has documents for profiles, but none is chosen: pass"
+                        ' `profiles=["NAME"]`, or `profiles=[]` to skip them'
+                    )
             selected.append(kept)
         if not any(selected):
             raise InvalidArgumentError("no document is for an active profile: check `profiles=`")
         return selected
 
+    def _sets_fields(self, document: Any) -> bool:
+        """Whether a profile's document matters to this program, and not only to others."""
+        bound = Binder(secret=True).bound(spring.without_condition(document), self._kind)
+        return any(not isinstance(value, dict) for _, value in walk(bound))
+
     def _bound(self, layer: Parsed, documents: list[Any]) -> Any:
-        """Return the one tree of a version's documents, and warn about its undeclared keys."""
+        """Return the one tree of a version's documents, and check its undeclared keys."""
         needs_keys = self._kind.form in ("record", "mapping") and not self._kind.has_reader
         if needs_keys and layer.version.type == "text":
             raise InvalidArgumentError(
@@ -194,6 +211,11 @@ class Reader(Generic[T]):
         ):
             documents = [documents]
         bound = [binder.bound(each, self._kind) for each in documents]
+        if binder.typos:
+            raise InvalidArgumentError(
+                f"misspelt keys: {', '.join(binder.typos[:_KEYS_SHOWN])}. If a key is meant for"
+                " another program, also set the field, or declare the key"
+            )
         if binder.unknown:
             layer.warn(self._undeclared(binder.unknown))
             layer.misspelt.update(dict.fromkeys(binder.misspelt))
@@ -203,3 +225,14 @@ class Reader(Generic[T]):
         more = f" and {len(keys) - _KEYS_SHOWN} more" if len(keys) > _KEYS_SHOWN else ""
         name = getattr(self._hint, "__name__", "the model")
         return f"has keys that {name} does not declare: {', '.join(keys[:_KEYS_SHOWN])}{more}"
+
+
+def _refuse_placeholders(tree: Any, *, secret: bool) -> None:
+    # The root has no path. If it is text, the program has asked for the raw content.
+    for path, value in walk(tree):
+        is_used = path and not path.startswith("spring.profiles.")
+        if is_used and isinstance(value, str) and "${" in value:
+            raise InvalidArgumentError(
+                f"{'a value' if secret else path[:80]} has a placeholder: pass"
+                " `variables=os.environ` to resolve it, or `variables=False` to keep it as text"
+            )

@@ -363,7 +363,7 @@ def test_misspelt_keys_are_reported_at_any_depth_and_in_any_layer(
     model = record(pool=pool | None, pools=list[pool], named=dict[str, pool])
     items = {
         "base.yaml": "pools: [{sise: 1}]\nnamed: {a: {x: 1}}",
-        "top.properties": "pool.sizes=2\npol.size=3",
+        "top.properties": "pool.sized_=2\npoll.size=3",
     }
     layered(items, model)
     assert caplog.messages == [
@@ -373,9 +373,48 @@ def test_misspelt_keys_are_reported_at_any_depth_and_in_any_layer(
         ),
         (
             "top.properties: version 1 has keys that Settings does not declare:"
-            " pol.size (did you mean pool?), pool.sizes (did you mean size?)"
+            " poll.size (did you mean pool?), pool.sized_ (did you mean size?)"
         ),
     ]
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["timout: 1", "timeuot: 1", "Time-outs: 1", "timeoud: 1", "pol.size: 1", "pool: {szie: 1}"],
+)
+def test_a_typo_does_not_leave_a_field_at_its_earlier_value(record: Any, text: str) -> None:
+    model = record(timeout=(int, 5), pool=(record(size=(int, 10)) | None, None))
+    assert "did you mean" in fault_of(text, model)
+    with pytest.raises(InvalidArgumentError, match=r"top\.yaml: misspelt keys"):
+        layered({"base.yaml": "{timeout: 2, pool.size: 2}", "top.yaml": text}, model)
+
+
+def test_an_item_may_be_shared_with_spring(record: Any) -> None:
+    """Other programs' keys, placeholders and profiles are no faults, even if they look alike."""
+    text = """\
+server: {port: "${PORT}"}
+spring.datasource.password: ${DB_PASSWORD}
+min-size: 1
+node: a
+oauth2: b
+read-timeout: 3
+hosts: c
+host: d
+---
+spring.config.activate.on-profile: prod
+server.port: 80
+"""
+    names = ("servers", "max_size", "mode", "oauth", "timeout", "host")
+    got = read(text, record(**dict.fromkeys(names, (str, "default"))))
+    assert [getattr(got, name) for name in names] == [*["default"] * 5, "d"]
+
+
+def test_a_placeholder_without_variables_is_a_fault(record: Any) -> None:
+    text = "password: ${DB_PASSWORD}"
+    for model in (None, record(password=str)):
+        assert "password has a placeholder" in fault_of(text, model)
+    assert "password" not in fault_of(text, secret=True)
+    assert read(text, str) == read(text, None, "text") == text
 
 
 PROFILES = """\
@@ -406,11 +445,12 @@ def test_profiles_select_documents(options: dict[str, Any], size: int) -> None:
     assert read(PROFILES, **options)["size"] == size
 
 
-def test_a_document_for_a_profile_never_applies_by_chance(caplog: pytest.LogCaptureFixture) -> None:
+def test_a_document_for_a_profile_never_applies_by_chance() -> None:
     assert "pass `variables=` or `profiles=`" in fault_of(PROFILES)
     text = "size=1\n#---\nspring.config.activate.on-profile=prod\nsize=2\n"
-    assert read(text, None, "properties") == {"size": "1"}
-    assert "skipped: pass `profiles=`" in caplog.text
+    assert "none is chosen" in fault_of(text, None, "properties")
+    assert "none is chosen" in fault_of(f"spring.profiles.include=a\n{text}", None, "properties")
+    assert read(text, None, "properties", profiles=[]) == {"size": "1"}
     assert read(text, None, "properties", profiles=["prod"]) == {"size": "2"}
     assert "no document" in fault_of("spring.profiles: a\n---\nspring.profiles: b")
     assert "malformed" in fault_of("a: 1\n---\nspring.profiles: a & b | c")
@@ -450,7 +490,7 @@ def test_a_schema_applies_to_every_profile() -> None:
 def test_placeholders_are_resolved_on_request(typed: str, wanted: Any) -> None:
     text = f"app: {{the_name: 1.10}}\nvalue: {typed}"
     variables = {"HOST": "db", "DB_USER": "${root}"}
-    assert read(text)["value"] == typed
+    assert read(text, variables=False)["value"] == typed
     if wanted is FAULT:
         assert "the placeholder" in fault_of(text, variables=variables)
     else:
