@@ -184,7 +184,9 @@ class ConfigFiles:
         return config
 
     async def _open(self, file: ConfigFile) -> Config[bytes]:
-        return await self._registry.config(file.name, bytes, group=self._group)
+        # Without a stated timeout a secret would wait for a node, although its file may exist.
+        timeout_s = self._registry.capability("config").seconds(None)
+        return await self._registry.config(file.name, bytes, group=self._group, timeout=timeout_s)
 
     async def _follow(self, file: ConfigFile, config: Config[bytes] | None) -> None:
         while config is None:
