@@ -71,14 +71,14 @@ class Config(LiveValue, Generic[T]):
         self._changed.clear()
         return self.value
 
-    async def open(self, timeout_s: float) -> None:
+    async def open(self, timeout_s: float, *, awaits_secrets: bool = False) -> None:
         """Subscribe, and wait for the first value.
 
         Raises NotFoundError if there is neither an item nor a default, UnavailableError if no node
         answers and nothing is cached on disk, InvalidArgumentError if the content does not match
         the model.
         """
-        await self._follower.open(timeout_s)
+        await self._follower.open(timeout_s, awaits_secrets=awaits_secrets)
         try:
             version = self._follower.versions.get(self.name)
             if version is not None:

@@ -568,6 +568,8 @@ class ConfigCalls(RegistryBase):
         `model` is a dataclass, a pydantic model or a msgspec struct. Without one, json, yaml, toml
         and properties are parsed into plain values and anything else is text. `default` applies
         until the item exists. With a `cache_dir`, the last value is available without a server.
+        A secret is not cached: for an item that the cache lists as one, the call waits for a node
+        until `timeout`, or else indefinitely.
 
         `labels` and `key` are matched against the audience of a trial. `key` identifies the program
         across restarts and defaults to the host name.
@@ -580,7 +582,7 @@ class ConfigCalls(RegistryBase):
         source = item_source(client, group, labels, key, timeout)
         topic = client.topic(client.key(name, group))
         config = Config(source, topic, Reader(model, variables, profiles), cast("Any", default))
-        await config.open(client.seconds(timeout))
+        await config.open(client.seconds(timeout), awaits_secrets=timeout is None)
         return config
 
     async def config_layers(
@@ -620,7 +622,7 @@ class ConfigCalls(RegistryBase):
             scopes.pop(topic, None)
             scopes[topic] = scope
         layers = ConfigLayers(source_of, scopes, Reader(model, variables, profiles))
-        await layers.open(client.seconds(timeout))
+        await layers.open(client.seconds(timeout), awaits_secrets=timeout is None)
         return layers
 
     @overload
@@ -673,7 +675,7 @@ class ConfigCalls(RegistryBase):
         source = item_source(client, group, labels, key, timeout)
         pattern = Pattern(*client.topic(ServiceKey(client.namespace, group, prefix)))
         found = ConfigPrefix(source, pattern, Reader(model, variables, profiles))
-        await found.open(client.seconds(timeout))
+        await found.open(client.seconds(timeout), awaits_secrets=timeout is None)
         return found
 
 

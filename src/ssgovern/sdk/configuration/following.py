@@ -118,16 +118,22 @@ class ItemFollower:
     def __repr__(self) -> str:
         return f"<Following {', '.join(map(_name_of, self.targets))} versions={len(self.versions)}>"
 
-    async def open(self, timeout_s: float) -> None:
+    async def open(self, timeout_s: float, *, awaits_secrets: bool = False) -> None:
         """Subscribe, and wait for the initial versions.
 
         Raises UnavailableError if no node answers and nothing is cached on disk, or the error with
-        which a node rejected the subscription.
+        which a node rejected the subscription. With `awaits_secrets`, there is no time limit if the
+        cache shows that an item is secret, because only a node has its content.
         """
-        deadline = asyncio.get_running_loop().time() + timeout_s
+        now = asyncio.get_running_loop().time
+        deadline = now() + timeout_s
         try:
             for target in self.targets:
                 self._opened.append(self._watches.open(target, self))
+            for watch in self._opened:
+                if awaits_secrets and self._has_secret(watch):
+                    await watch.settled.wait()
+                    deadline = now() + timeout_s
             for watch in self._opened:
                 await self._wait_loaded(watch, deadline)
                 for view in list(watch.views.values()):
@@ -226,6 +232,10 @@ class ItemFollower:
             # right `config-read-secret` can see these reports.
             reason = f"version {received.version}: see the program's log"
         return Usage(usage.version, reason, received.revision)
+
+    def _has_secret(self, watch: Watch[ReceivedDocument]) -> bool:
+        selected = (self._select(key.service, view.documents) for key, view in watch.views.items())
+        return any(pushed is not None and pushed.version.secret for pushed in selected)
 
     async def _wait_loaded(self, watch: Watch[ReceivedDocument], deadline: float) -> None:
         loop = asyncio.get_running_loop()

@@ -6,7 +6,6 @@ the model leaves `value` unchanged and is reported in `fault`.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -170,13 +169,11 @@ class ConfigLayers(LiveValue, Generic[T]):
         self._changed.clear()
         return self.value
 
-    async def open(self, timeout_s: float) -> None:
+    async def open(self, timeout_s: float, *, awaits_secrets: bool = False) -> None:
         """Subscribe, and wait for the first value. Raises the same errors as `Config.open`."""
-        now = asyncio.get_running_loop().time
-        deadline = now() + timeout_s
         try:
             for follower in self._followers:
-                await follower.open(deadline - now())
+                await follower.open(timeout_s, awaits_secrets=awaits_secrets)
             for follower, layers in self._layers_of.items():
                 for name, version in follower.versions.items():
                     try:

@@ -78,9 +78,9 @@ class ConfigPrefix(LiveValue, Generic[T]):
         self._changed.clear()
         return self.values
 
-    async def open(self, timeout_s: float) -> None:
+    async def open(self, timeout_s: float, *, awaits_secrets: bool = False) -> None:
         """Subscribe, and wait for all initial values. Raises UnavailableError."""
-        await self._follower.open(timeout_s)
+        await self._follower.open(timeout_s, awaits_secrets=awaits_secrets)
         self._apply(self._follower.versions)
 
     def _on_versions(self, versions: Mapping[str, ConfigVersion | None]) -> None:
