@@ -50,7 +50,10 @@ The period ends early if that lookup is answered.
 """
 FIRST_RULES_S = 1.0
 """The extra time that the first call waits if the instance list has arrived before its rules."""
-RESUBSCRIBE_S = 30.0
+RESUBSCRIBE_S = 2.0
+"""How soon a refused subscription is repeated, and so how soon a new right works."""
+_RESUBSCRIBE_HOST_S = 30.0
+"""Replaces `RESUBSCRIBE_S` for what is most likely no service: a crawler calls thousands."""
 _POLL_S = 0.05
 
 
@@ -272,7 +275,7 @@ class ServiceFollower:
         if is_new and target.is_external and target.form != "with-port":
             _logger.warning("%s is treated as an external host: %s", self.key.service, watch.error)
         self._unsubscribe()
-        await asyncio.sleep(RESUBSCRIBE_S)
+        await asyncio.sleep(RESUBSCRIBE_S if target.form == "label" else _RESUBSCRIBE_HOST_S)
         watch = self._subscribe(target, feed)
         await watch.settled.wait()
         self._step()
