@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 from contextlib import suppress
@@ -20,7 +21,7 @@ from ssgovern.cli.run.program import Program
 from ssgovern.cli.run.servers import is_wsgi_server
 from ssgovern.cli.saved_logins import token_variable
 from ssgovern.cli.services.instances import instance_options
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.gateway.commands.options import proxy_options
 from ssgovern.gateway.commands.sidecar import ProgramProxy, ProxyChoice
 from ssgovern.sdk.client.connecting.credentials import token_of
@@ -28,6 +29,7 @@ from ssgovern.sdk.client.registering.presence import DRAIN_S, Place, Presence
 from ssgovern.sdk.telemetry.programs.reporter import LogSources, ProgramReporter
 
 _EXIT_NOT_EXECUTABLE = 126
+_TERMINATE_S = 10.0
 _EXIT_NOT_FOUND = 127
 
 _RUN_HELP = """\b
@@ -221,12 +223,20 @@ async def run(
     )
     beside = ProgramProxy(choice, target, service, place, report)
     registry = beside.registry
+    rejected, rejections = asyncio.Event(), list[SsGovernError]()
+
+    def on_rejected(error: SsGovernError) -> None:
+        announce(f"{service} cannot register with this token, so the program is stopped")
+        rejections.append(error)
+        rejected.set()
+
     presence = Presence(
         registry,
         service,
         proxy_port or port,
         lambda _, sentence: announce(sentence),
         replace(readiness, port=proxy_port or port).listens_at,
+        on_rejected=on_rejected,
         **place,
     )
 
@@ -266,15 +276,24 @@ async def run(
                 schedule = CheckSchedule(interval_s, failures)
                 following = keep_registered(presence, service, readiness, schedule, announce)
                 warning = [opentelemetry.warn_of_renewals(registry, announce)] if has_otel else []
-                await first(
-                    following, *warning, program.ended.wait(), program.stop_requested.wait()
-                )
+                ends = program.ended.wait(), program.stop_requested.wait(), rejected.wait()
+                await first(following, *warning, *ends)
+                if rejected.is_set():
+                    await _terminate(program)
+                    raise rejections[0]
                 if not program.ended.is_set():
                     draining = presence.drain(timeout=wait_s, grace=grace_s)
                     await first(draining, program.ended.wait(), program.stop_forced.wait())
                     program.end()
                     await program.ended.wait()
     return program.code
+
+
+async def _terminate(program: Program) -> None:
+    program.send_signal(signal.SIGTERM)
+    await first(program.ended.wait(), asyncio.sleep(_TERMINATE_S))
+    program.send_signal(signal.SIGKILL)
+    await program.ended.wait()
 
 
 def _warn_of_inherited_token(target: Target) -> None:

@@ -137,6 +137,11 @@ class ClientSession:
         return self._nodes.principal
 
     @property
+    def refusal(self) -> str:
+        """Why a node rejects the token; empty if none does, or if another node is connected."""
+        return self._nodes.refusal if self._nodes.home is None else ""
+
+    @property
     def held_instances(self) -> Collection[Instance]:
         """The instances that this session has registered."""
         return self._holdings.instances

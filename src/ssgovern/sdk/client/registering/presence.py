@@ -15,7 +15,12 @@ from logging import DEBUG, INFO, WARNING
 from types import TracebackType
 from typing import Self, TypedDict, Unpack
 
-from ssgovern.errors import NotFoundError, SsGovernError
+from ssgovern.errors import (
+    NotFoundError,
+    PermissionDeniedError,
+    SsGovernError,
+    UnauthenticatedError,
+)
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey, Status, check_key
 from ssgovern.model.health import HealthCheck
 from ssgovern.model.names import place_options
@@ -61,6 +66,9 @@ class Presence:
     `log` receives a `logging` level and a message for operators. `listens_at` checks whether the
     program is reachable at a local address. The constructor raises the errors that `register` would
     raise for the same arguments.
+
+    `on_rejected` is called if the first attempt to register fails because of the token. A later
+    rejection is retried like an outage, so that it never ends a program that is serving.
     """
 
     def __init__(
@@ -72,6 +80,7 @@ class Presence:
         listens_at: Callable[[str], Awaitable[bool]],
         *,
         owns_registry: bool = True,
+        on_rejected: Callable[[SsGovernError], object] = lambda _: None,
         **place: Unpack[Place],
     ) -> None:
         check_key(ServiceKey(registry.namespace, place.get("group", DEFAULT_GROUP), service))
@@ -89,6 +98,7 @@ class Presence:
         )
         self._registry = registry
         self._owns_registry = owns_registry
+        self._on_rejected = on_rejected
         self._service = service
         self.port = instance.port
         self._log = log
@@ -247,6 +257,8 @@ class Presence:
                 has_failed = False
                 await self._report(held, status)
             except SsGovernError as error:
+                if not (has_failed or self._registered.is_set()):
+                    self._maybe_report_rejection(error)
                 if not has_failed:
                     self._log(
                         WARNING,
@@ -255,6 +267,13 @@ class Presence:
                 has_failed = True
                 self._changed.set()
                 await asyncio.sleep(_PAUSE_S)
+
+    def _maybe_report_rejection(self, error: SsGovernError) -> None:
+        if isinstance(error, (UnauthenticatedError, PermissionDeniedError)):
+            self._on_rejected(error)
+        elif refusal := self._registry._session.refusal:
+            # The reachable nodes reject the token, and the request has waited for the others.
+            self._on_rejected(UnauthenticatedError(refusal))
 
     async def _apply(self, status: Status) -> Registration:
         held = self._registration
