@@ -243,6 +243,7 @@ class _Instance:
             _logger.log,
             listens_at,
             owns_registry=self._registry is None,
+            on_rejected=ServerProcess().fail_start,
             **served.place,
         )
         lifespan = _Lifespan(

@@ -8,6 +8,7 @@ at the master through Linux's `/proc`. Invariant: if in doubt, a stop signal dra
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 import os
 import signal
@@ -18,10 +19,15 @@ from pathlib import Path
 from types import FrameType
 from typing import Any
 
+from ssgovern.errors import SsGovernError
 from ssgovern.sdk.client.registering.listening import ListeningSocket
 from ssgovern.sdk.client.registering.presence import Presence
 from ssgovern.sdk.client.registering.stop_pause import GRACE_S
 
+_logger = logging.getLogger("ssgovern.client")
+
+_BOOT_FAILED = 3
+"""The exit code of a worker at which gunicorn and uvicorn stop, instead of starting another."""
 LOOK_S = 60.0
 """How long a thread looks for the server's listening socket. The first request looks again."""
 NUDGE = signal.SIGURG
@@ -119,6 +125,21 @@ class ServerProcess:
             await presence.hand_over()
         else:
             await presence.cancel_handover()
+
+    def fail_start(self, error: SsGovernError) -> None:
+        """End the server, whose token was rejected, unless this worker replaces an earlier one."""
+        if self.is_gunicorn:
+            is_replacement = getattr(self._worker, "age", 0) > self._arbiter.num_workers
+        elif (config := worker_arguments().get("config")) is not None:
+            # `multiprocessing` numbers its processes, as in `SpawnProcess-3`.
+            number = sys.modules["multiprocessing"].current_process().name.rpartition("-")[2]
+            is_replacement = number.isdecimal() and int(number) > getattr(config, "workers", 1)
+        else:
+            is_replacement = False
+        if not is_replacement:
+            _logger.critical("the server stops, because it cannot register: %s", error)
+            # A server ignores an exception here, and answers a stop signal with exit code 0.
+            os._exit(_BOOT_FAILED)
 
     def _killed_s(self) -> float:
         """Return the time after which the server kills a worker that it has told to stop."""

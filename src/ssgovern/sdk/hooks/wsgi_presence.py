@@ -269,5 +269,11 @@ class WsgiPresence:
 
         served = self._served
         return Presence(
-            self._connect(), served.name, self._port, _logger.log, listens_at, **served.place
+            self._connect(),
+            served.name,
+            self._port,
+            _logger.log,
+            listens_at,
+            on_rejected=self._server.fail_start,
+            **served.place,
         )
