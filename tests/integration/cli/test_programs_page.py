@@ -81,7 +81,7 @@ def test_both_languages_show_the_same() -> None:
     )
 
 
-APP = block("python", "asgi.govern") + '\napp.add_api_route("/healthz", pay)\n'
+APP = block("python", '"/pay"') + '\napp.add_api_route("/healthz", pay)\n'
 WSGI = """
 def app(environ, start_response):
     start_response("200 OK", [])
@@ -113,22 +113,26 @@ def test_a_program_receives_calls(
         assert registry.get("payments") == ()
 
 
-def test_a_forked_worker_reads_configuration(node: NodeProcess, tmp_path: Path) -> None:
-    """The recipe for Flask and Django works although the parent has used it."""
-    (tmp_path / "read.py").write_text(f"""
-import functools, os, ssgovern.blocking
-Settings = dict
-{block("python", "def settings")}
-settings()
-if not os.fork():
-    print("the child has", settings().value, flush=True)
-    os._exit(0)
-os.wait()
-""")
-    with ssgovern.blocking.connect(node.address, timeout=60.0) as registry:
-        registry.configuration.publish("payments.yaml", "fee: 3")
-    with running("python read.py", tmp_path, node) as log:
-        wait_until(lambda: "the child has {'fee': 3}" in log.read_text(), log.read_text)
+def test_preloaded_workers_follow_their_settings(node: NodeProcess, tmp_path: Path) -> None:
+    """The recipe for pydantic-settings prints what the page shows."""
+    port = str(free_port())
+    (tmp_path / "shop.py").write_text(block("python", "BaseSettings").replace("8000", port))
+    *setup, server = block("sh", "--preload").replace("8000", port).splitlines()
+    path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
+    env = os.environ | {"PATH": path, "SS_GOVERN_SERVER": node.address, "no_proxy": "*"}
+
+    def shell(line: str) -> str:
+        return subprocess.check_output(["sh", "-c", line], cwd=tmp_path, env=env, text=True)
+
+    for line in setup:
+        shell(line)
+    with running(f"env {server}", tmp_path, node, {"XDG_RUNTIME_DIR": str(tmp_path)}) as log:
+        followers = "ss-govern config followers shop.yaml"
+        wait_until(lambda: shell(followers).count("127.0.0.1") == 3, log.read_text, 90)
+        for step in block("console", "/limits").replace("8000", port).split("$ ")[1:]:
+            line, _, shown = step.partition("\n")
+            assert shell(line).strip() == shown.strip()
+    assert "Traceback" not in log.read_text()
 
 
 def test_a_forked_worker_calls_services(node: NodeProcess, tmp_path: Path) -> None:
