@@ -318,7 +318,14 @@ def test_the_procedures_end_with_three_copies_of_every_write(
     async def rebuild() -> None:
         three.kill()
         again = Cluster(tmp_path / "again", 3)
-        await commanded("backup", tmp_path / "left.ssgb", "-d", three.nodes[4].data_dir)
+        await commanded(
+            "backup",
+            tmp_path / "left.ssgb",
+            "-d",
+            three.nodes[4].data_dir,
+            "--accept=missing-shards",
+            "--accept=no-users",
+        )
         await commanded(
             "restore", tmp_path / "left.ssgb", "--revive-credentials", "-d", again.nodes[1].data_dir
         )

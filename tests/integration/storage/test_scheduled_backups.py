@@ -84,10 +84,14 @@ def test_a_readers_backup_succeeds_after_a_saga_and_is_recorded(tmp_path: Path) 
         asyncio.run(begin_a_transaction())
         assert "[backup-none]" in run("doctor").stdout
         plain = run("backup", "plain.ssgb", token=token_with("reader"))
-        assert (plain.returncode, transactions_in("plain.ssgb")) == (0, False), plain.stderr
+        assert (plain.returncode, transactions_in("plain.ssgb")) == (1, False), plain.stderr
+        assert "pass --accept no-users --accept no-transactions" in plain.stderr
+        assert "[backup-none]" in run("doctor").stdout
         assert "transactions are NOT in it" in plain.stdout
         assert "transactions are NOT in it" in run("backup", "plain.ssgb", "--verify").stdout
-        whole = run("backup", "whole.ssgb", token=token_with("reader", "transactions-operator"))
+        operator = token_with("reader", "transactions-operator")
+        whole = run("backup", "whole.ssgb", "--accept", "no-users", token=operator)
+        assert whole.returncode == 0, whole.stderr
         assert "transactions are NOT in it" not in whole.stdout
         assert transactions_in("whole.ssgb")
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 from ssgovern.cli.connection import connected
-from ssgovern.cli.exits import EXIT_OK
+from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.files.credentials import CLOCKS_DIFFER_S, current_access
 from ssgovern.cli.files.stopped import ProgressLine, Stopped
 from ssgovern.cli.options import Target, client_command
@@ -56,7 +56,7 @@ _SHARD_TIMEOUT_S = 60.0
 _RETRY_PAUSE_S = 0.2
 _ALSO_IN_IT = "overrides, configuration, rules, consumers, silences, rollouts"
 _OPTIONAL = ("transactions",)
-"""A backup that may not read these leaves them out, so that the first saga does not end backups."""
+"""A backup that may not read these still saves everything else."""
 _NO_TRANSACTIONS = (
     "transactions are NOT in it: that takes the right transactions-read, as the role"
     " transactions-operator has it"
@@ -75,6 +75,7 @@ Each shard is a snapshot at one committed revision; shards are read at different
 Users, tokens and roles are included if you have the admin right, with passwords and
 tokens as hashes. Only its owner can read the file. An existing file is never overwritten.
 Transactions are included if you have the right transactions-read.
+If the backup lacks either, or a shard, the file is kept and the exit code is 1.
 A node with backup.dir writes such a backup itself every day.
 """
 
@@ -102,8 +103,16 @@ Meanwhile, subscribers keep the instances that they had.
     help="Read a stopped node's data directory; repeat for several nodes of one cluster.",
 )
 @click.option("--verify", is_flag=True, help="Verify the existing backup FILE and summarize it.")
+@click.option(
+    "--accept",
+    multiple=True,
+    type=click.Choice(("no-users", "no-transactions", "missing-shards")),
+    help="Succeed although the backup has this gap. Repeatable.",
+)
 @client_command
-async def backup(target: Target, file: Path, data_dirs: tuple[Path, ...], verify: bool) -> int:
+async def backup(
+    target: Target, file: Path, data_dirs: tuple[Path, ...], verify: bool, accept: tuple[str, ...]
+) -> int:
     """Back up a node or cluster to FILE."""
     with_progress = ProgressLine(sys.stderr)
     stopped = Stopped()
@@ -114,7 +123,9 @@ async def backup(target: Target, file: Path, data_dirs: tuple[Path, ...], verify
             found.verify()
             manifest, size_bytes = found.manifest, found.size_bytes
         else:
-            manifest, size_bytes = await _write(target, file, data_dirs, stopped, with_progress)
+            manifest, size_bytes = await _write(
+                target, file, data_dirs, accept, stopped, with_progress
+            )
     finally:
         with_progress.end()
         await stopped.close()
@@ -128,7 +139,23 @@ async def backup(target: Target, file: Path, data_dirs: tuple[Path, ...], verify
         facts = facts_of(file, manifest, size_bytes)
         facts["verified" if verify else "took"] = f"{time.monotonic() - began_s:.1f} s"
         print_facts(facts)
+    if not verify and (gaps := _gaps_of(manifest, accept)):
+        options = " ".join(f"--accept {gap}" for gap in gaps)
+        click.echo(
+            f"Error: {file} is a partial backup. If you intend this, pass {options}", err=True
+        )
+        return EXIT_FAILED
     return EXIT_OK
+
+
+def _gaps_of(manifest: Manifest, accepted: tuple[str, ...]) -> list[str]:
+    """Return the code of each part that a backup lacks, unless it is accepted."""
+    lacks = {
+        "no-users": manifest.access is None,
+        "no-transactions": bool(manifest.left_out),
+        "missing-shards": len(manifest.shards) < SHARDS,
+    }
+    return [code for code, is_lacking in lacks.items() if is_lacking and code not in accepted]
 
 
 def open_backup(stopped: Stopped, file: Path) -> Backup:
@@ -170,7 +197,12 @@ def access_text(manifest: Manifest) -> str:
 
 
 async def _write(
-    target: Target, file: Path, data_dirs: tuple[Path, ...], stopped: Stopped, line: ProgressLine
+    target: Target,
+    file: Path,
+    data_dirs: tuple[Path, ...],
+    accepted: tuple[str, ...],
+    stopped: Stopped,
+    line: ProgressLine,
 ) -> tuple[Manifest, int]:
     if not file.parent.is_dir():
         raise ConfigError(f"there is no directory {file.parent}")
@@ -187,7 +219,8 @@ async def _write(
         else:
             async with connected(target) as registry:
                 manifest = await back_up(registry, writer, runtime.wall_ms(), line.show)
-                if fault := await report_taken(registry):
+                # A failed backup must not silence the warning that backups are overdue.
+                if not _gaps_of(manifest, accepted) and (fault := await report_taken(registry)):
                     click.echo(fault, err=True)
     except (SsGovernError, asyncio.CancelledError) as error:
         await writer.abort()
