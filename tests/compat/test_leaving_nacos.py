@@ -36,6 +36,7 @@ from leaving.site import (
     publish,
 )
 from support.hosts import Hosts
+from support.nacos_moves import write_quiet_log
 from support.planted import PLANTED, equal_data, fill, found_in, planted_data
 from support.waiting import wait_until
 
@@ -193,6 +194,11 @@ class Trial:
     def finish(self) -> None:
         self.site.stop_watching_nacos()
         del self.site.lists[NACOS]
+        # These stand for the logs that are copied ten minutes after the switch.
+        shutil.rmtree(logs := self.site.root / "nacos-logs", ignore_errors=True)
+        logs.mkdir()
+        for number, _ in enumerate(self.site.nacos.access_logs):
+            write_quiet_log(logs / f"access_log.{number}.log")
         self.operator.run("migrate finish")
         wait_until(lambda: not self._bridge.is_running)
         last = (self.site.root / "bridge.log").read_text().splitlines()[-1]

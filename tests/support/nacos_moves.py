@@ -7,6 +7,7 @@ import json
 import os
 import secrets
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
@@ -503,6 +504,14 @@ def survive_failures(move: Move, unused_port: int) -> None:
     assert "copied from" not in move.run("doctor").stdout
 
 
+def write_quiet_log(file: Path) -> Path:
+    """Write a fresh access log of a Nacos that only the bridge uses."""
+    at = time.strftime("%d/%b/%Y:%H:%M:%S +0000", time.gmtime())
+    request = "GET /nacos/v1/console/server/state HTTP/1.1"
+    file.write_text(f'10.0.0.1 - - [{at}] "{request}" 200 5 1 ss-govern-migrate/1 -\n')
+    return file
+
+
 def finish_for_good(move: Move) -> None:
     """`finish` refuses while Nacos is in use or differs; then only the persistent copy stays."""
     old, new = move.old, move.new
@@ -523,11 +532,12 @@ def finish_for_good(move: Move) -> None:
 
         old.instance("DELETE", "orders", 8001)
         new.publish("differs", "theirs")
+        logs = "--access-log", str(write_quiet_log(move.log.with_name("access_log.log")))
         move.until(
-            lambda: move.run("migrate", "finish", move.url, "--dry-run").stderr[-25:],
+            lambda: move.run("migrate", "finish", move.url, *logs, "--dry-run").stderr[-25:],
             "the move can be finished\n",
         )
-        done = move.run("migrate", "finish", move.url)
+        done = move.run("migrate", "finish", move.url, *logs)
         assert (done.returncode, bridge.wait()) == (0, 0), done
     [db] = move.sdk.get("db", group=GROUP)
     assert (db.id, db.ephemeral, len(db.checks)) == (f"{HOST}:{move.node.port}", False, 1)

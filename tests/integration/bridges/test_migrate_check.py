@@ -131,7 +131,7 @@ def test_a_difference_at_only_one_server_is_found(old: ListingNacos, ours: OurNo
 
 
 def test_finish_sees_a_gateway_that_polls(old: ListingNacos, ours: OurNode, tmp_path: Path) -> None:
-    """Regression: it emptied that gateway's list. Old logs stop it, and without logs it warns."""
+    """Regression: it emptied that gateway's list. Old logs stop it, and so do missing ones."""
     fill(ours.http, equal_data(), old.server_port)
     (logs := tmp_path / "logs/nacos-1").mkdir(parents=True)
     finish = "migrate", "finish", old.url, "-s", ours.process.address, "--dry-run"
@@ -142,7 +142,8 @@ def test_finish_sees_a_gateway_that_polls(old: ListingNacos, ours: OurNode, tmp_
         done = run_forked(*finish, "--access-log", str(logs.parent))
         assert (done.returncode, reason in done.stderr) == (1, True), done
     done = run_forked(*finish)
-    assert (done.returncode, "not seen: clients that poll" in done.stderr) == (0, True), done
+    assert (done.returncode, "cannot finish: clients that poll" in done.stderr) == (1, True), done
+    assert run_forked(*finish, "--force").returncode == 0
 
 
 def test_metadata_that_a_copy_would_push_over_nacoss_limit_is_named(old: ListingNacos) -> None:

@@ -90,7 +90,9 @@ async def bridge(target: Target, /, url: str, *, remove_copies: bool, **given: A
 @click.command("finish")
 @click.argument("url")
 @click.option(
-    "--force", is_flag=True, help="Finish although Nacos has clients, differs, or does not answer."
+    "--force",
+    is_flag=True,
+    help="Finish without access logs, or although Nacos has clients, differs, or does not answer.",
 )
 @click.option("--dry-run", is_flag=True, help="Only tell whether the move can be finished.")
 @access_log_option
@@ -106,11 +108,11 @@ async def finish(
     makes Nacos's persistent instances our own, removes the other copies on both sides, and stops
     issuing tokens that Nacos accepts. Give it the same URL and --name as `migrate bridge`.
 
-    Only fresh access logs of all servers show the clients that poll over HTTP, such as APISIX.
+    It needs fresh access logs of all servers, because only they show the clients that poll over
+    HTTP, such as APISIX.
 
     \b
     Examples:
-      ss-govern migrate finish http://nacos-1:8848 --credentials-file nacos.txt --dry-run
       ss-govern migrate finish http://nacos-1:8848 --credentials-file nacos.txt --access-log logs
     """
 

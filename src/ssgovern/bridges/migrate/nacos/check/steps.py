@@ -48,7 +48,7 @@ from ssgovern.server.api.cluster_client import ClusterClient
 
 _LOSSES = ("name", "name-clash", "size", "selector", "tenants")
 """The codes of the things left behind that would break an application."""
-_OBSTACLES = ("name", "name-clash", "tenants", "old-logs")
+_OBSTACLES = ("name", "name-clash", "tenants", "pollers", "old-logs")
 """The codes that stop `finish` although they are no differences, because they may hide some."""
 _PATH = "/nacos"
 _METADATA_CHARS_MAX = 1024
