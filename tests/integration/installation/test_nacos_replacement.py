@@ -220,5 +220,5 @@ def test_an_export_can_be_piped_in(node: ImageNode) -> None:
     with zipfile.ZipFile(export := io.BytesIO(), "w") as archive:
         archive.writestr("DEFAULT_GROUP/orders.yaml", "pool: 5\n")
     command = [sys.executable, "-m", "ssgovern.cli.main", "config", "import", "/dev/stdin"]
-    subprocess.run([*command, "--for-nacos"], input=export.getvalue(), env=node.env, check=True)
+    subprocess.run(command, input=export.getvalue(), env=node.env, check=True)
     assert node.run("config", "get", "orders.yaml").stdout == "pool: 5\n"

@@ -186,7 +186,7 @@ def test_a_refused_import_names_the_command(site: Guarded) -> None:
     form = importing({"G/a.json": "{", "G/b": "b"})
     assert "--invalid-as-text" in send(site, "/review/config/import", form).text
     form = importing({f"G/{n}": "a" for n in range(501)})
-    assert done(site, "import", form)["detail"].endswith("config import FILE --for-nacos -n dev")
+    assert done(site, "import", form)["detail"].endswith("config import FILE -n dev")
 
 
 def test_a_star_in_a_name_stands_for_any_text(site: Guarded) -> None:

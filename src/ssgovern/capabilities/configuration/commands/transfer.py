@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 import shutil
 import tempfile
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
@@ -360,19 +360,17 @@ async def export_items(target: Target, file: Path, prefix: str, all_groups: bool
     return EXIT_OK
 
 
-_NACOS_GROUP_HINT = (
-    "DEFAULT_GROUP: Nacos clients that ask for this group read the group default. For them, import"
-    " with --for-nacos."
-)
+_KEEPS_NACOS_GROUP = "nacos-group"
 
 _IMPORT_HELP = """\b
 Examples:
-  ss-govern config import nacos_config_export.zip --for-nacos -n prod --dry-run
+  ss-govern config import nacos_config_export.zip -n prod --dry-run
   ss-govern config import nacos_mysql_dump.sql --tenant dev -n dev
   ss-govern config import apollo_config_export.zip --from apollo --env PRO -n prod
   ss-govern config import config-repo/ --search-paths '{application}' -n prod
   ss-govern config import shop.zip -n prod --secret 'db-*.yaml' --secret 'cipher-*'
-Nacos groups are kept. DEFAULT_GROUP becomes default with --for-nacos, and in a dump.
+Nacos groups are kept, but DEFAULT_GROUP becomes default, where Nacos clients read it.
+With --accept nacos-group, that group of a zip file keeps its name.
 Each Apollo application becomes a group, and each non-default cluster a
 group APPLICATION+CLUSTER. With -g all items go to that group. An existing item keeps the type,
 description and labels that the archive does not state. Skipped files are named.
@@ -387,11 +385,7 @@ description and labels that the archive does not state. Skipped files are named.
     type=click.Choice(("nacos", "apollo")),
     help="Layout of the archive.  [default: detected]",
 )
-@click.option(
-    "--for-nacos",
-    is_flag=True,
-    help="Import DEFAULT_GROUP into the group default, where Nacos clients read it.",
-)
+@click.option("--for-nacos", is_flag=True, hidden=True, expose_value=False)
 @click.option("--env", "environment", default="", help="The Apollo environment to import.")
 @click.option("--tenant", default="", metavar="ID", help="The Nacos namespace to read from a dump.")
 @click.option(
@@ -417,7 +411,6 @@ async def import_items(
     target: Target,
     file: Path,
     layout: str | None,
-    for_nacos: bool,
     environment: str,
     tenant: str,
     folder: str,
@@ -434,8 +427,7 @@ async def import_items(
     FILE is a zip file, a folder with a checkout of a Spring Cloud Config repository, or a MySQL
     dump of Nacos's table config_info, which is parsed and never run.
     """
-    if for_nacos and target.group:
-        raise click.UsageError("pass either --for-nacos or --group")
+    for_nacos = not (target.group or file.is_dir() or _KEEPS_NACOS_GROUP in accept)
     options = ArchiveOptions(layout or "", environment, encoding, folder, for_nacos)
     with ExitStack() as closing:
         archive: Archive | Dump | Repository
@@ -467,8 +459,6 @@ async def import_items(
             if isinstance(archive, Repository) and not plan.faults:
                 stored = await configuration.items(group=target.group_name)
                 listing.remarks.extend(archive.differences(each.name for each in stored))
-            if for_nacos and target.namespace == PUBLIC:
-                listing.remarks.append(TransferNote(PUBLIC, "nacos_namespace"))
             for each in listing.remarks:
                 click.echo(f"{visible(each.name)}: {each.reason}", err=True)
             if faults := plan.faults:
@@ -479,8 +469,8 @@ async def import_items(
             if not plan.wanted:
                 _show_left_out(listing.left_out)
                 raise InvalidArgumentError(f"there are no items in {file}", field="FILE")
-            if NACOS_GROUP in plan.wanted:
-                click.echo(_NACOS_GROUP_HINT, err=True)
+            if not isinstance(archive, Repository):
+                _check_readable(target.namespace, plan.wanted, accept)
             comment = comment or f"imported from {file.absolute().name}"
             sync = ItemSync(
                 target, configuration, "file", dry_run=dry_run, comment=comment, accept=accept
@@ -488,13 +478,28 @@ async def import_items(
             return await _make(sync, plan.wanted, list(listing.left_out))
 
 
+def _check_readable(namespace: str, groups: Collection[str], accepted: Collection[str]) -> None:
+    """Refuse the names that Nacos's clients use, because the port translates them to ours."""
+    if NACOS_GROUP in groups and _KEEPS_NACOS_GROUP not in accepted:
+        raise click.ClickException(
+            f"nothing was imported: Nacos clients read {NACOS_GROUP} from the group default."
+            f" Import into that group, or pass --accept {_KEEPS_NACOS_GROUP}"
+        )
+    if namespace == PUBLIC and "nacos-namespace" not in accepted:
+        raise click.ClickException(
+            f"nothing was imported: Nacos clients read {PUBLIC} from the namespace that"
+            " nacos.namespace names, normally default. Import into that namespace, or pass"
+            " --accept nacos-namespace"
+        )
+
+
 def _repository(
     top: Path, options: ArchiveOptions, tenant: str, search_paths: str, group: str
 ) -> Repository:
     if tenant or options != ArchiveOptions(encoding=options.encoding):
         raise click.UsageError(
-            "a folder is read as a Spring Cloud Config repository, so --from, --for-nacos, --env,"
-            " --tenant and --folder do not apply. For an unpacked export, zip it again"
+            "a folder is read as a Spring Cloud Config repository, so --from, --env, --tenant and"
+            " --folder do not apply. For an unpacked export, zip it again"
         )
     if group in MAIN_LABELS:
         raise click.UsageError(

@@ -269,16 +269,16 @@ TEXTS = {
     "done_config_import": Text("Import configuration", "导入配置"),
     "zip_text": Text(
         "A file exported by this console, Nacos or Apollo. Items not in the file are left "
-        "unchanged. For larger files, use ss-govern config import --for-nacos.",
+        "unchanged. For larger files, use ss-govern config import.",
         "由本控制台、Nacos 或 Apollo 导出的文件。文件中没有的配置项保持不变。"
-        "更大的文件请用 ss-govern config import --for-nacos。",
+        "更大的文件请用 ss-govern config import。",
     ),
     "zip_file": Text(
         "Zip file, up to {size} and {n} items", "zip 文件，最大 {size}，最多 {n} 个配置项"
     ),
     "zip_too_large": Text(
-        "This file is larger than {size}. Import it with: ss-govern config import FILE --for-nacos",
-        "此文件大于 {size}，请用命令导入：ss-govern config import FILE --for-nacos",
+        "This file is larger than {size}. Import it with: ss-govern config import FILE",
+        "此文件大于 {size}，请用命令导入：ss-govern config import FILE",
     ),
     "zip_too_many": Text(
         "the console imports up to {n} items or {mib} MiB. For this file, run: {command}",

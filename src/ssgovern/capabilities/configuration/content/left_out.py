@@ -70,12 +70,6 @@ REASONS = {
         "imported into the group default, where Nacos clients read it",
         "导入到分组 default，Nacos 客户端从这里读取",
     ),
-    "nacos_namespace": Text(
-        "Nacos clients that ask for this namespace read the one that the setting"
-        " nacos.namespace names, normally default; for them, import into that namespace",
-        "请求此命名空间的 Nacos 客户端读取的是配置 nacos.namespace 指定的命名空间，"
-        "通常为 default；要供它们使用，请导入到该命名空间",
-    ),
     "nacos_merged": Text(
         "the archive also has DEFAULT_GROUP; the two groups become one",
         "压缩包中还有 DEFAULT_GROUP；两个分组将合为一个",

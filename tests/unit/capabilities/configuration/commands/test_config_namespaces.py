@@ -7,6 +7,7 @@ import zipfile
 from collections.abc import Mapping
 from pathlib import Path
 
+import click
 import pytest
 from support.config_commands import Command, with_commands
 
@@ -113,21 +114,24 @@ def test_an_import_reports_what_it_did_not_do(
     with_commands(body)
 
 
-def test_an_import_says_where_nacos_clients_look(
+def test_an_import_goes_where_nacos_clients_look(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """An import into `DEFAULT_GROUP` names the option that fills the group `default`."""
+    """`DEFAULT_GROUP` becomes `default`, and a place that they cannot read needs acceptance."""
 
     async def body(command: Command, configuration: Configuration) -> None:
-        await command("import", zipped(tmp_path, {"shop/a.txt": "a"}))
-        assert "Nacos clients" not in capsys.readouterr().err
-        await command("import", zipped(tmp_path, {"DEFAULT_GROUP/a.txt": "a"}))
-        assert "--for-nacos" in capsys.readouterr().err
+        file = zipped(tmp_path, {"DEFAULT_GROUP/a.txt": "a"})
+        for place, code in (("-gDEFAULT_GROUP", "nacos-group"), ("-npublic", "nacos-namespace")):
+            with pytest.raises(click.ClickException, match=f"--accept {code}"):
+                await command("import", file, place)
+            await command("import", file, place, "--accept", code)
+        await command("import", zipped(tmp_path, {"DEFAULT_GROUP/c": "c"}), "--accept=nacos-group")
+        assert len(await configuration.items(group="DEFAULT_GROUP")) == 2
         assert not await configuration.items(group="default")
         both = {"DEFAULT_GROUP/a.txt": "a", "default/b.txt": "b"}
         with pytest.raises(InvalidArgumentError, match=r"both have a\.txt"):
             await command("import", zipped(tmp_path, both | {"default/a.txt": "c"}), "--for-nacos")
-        await command("import", zipped(tmp_path, both), "--for-nacos")
+        await command("import", zipped(tmp_path, both))
         assert "the two groups become one" in capsys.readouterr().err
         assert [e.name for e in await configuration.items(group="default")] == ["a.txt", "b.txt"]
 

@@ -78,7 +78,7 @@ def test_every_file_is_imported_or_named(
         ({"a/good.yml": "a: 2"}, "--search-paths *", "would both become the item good.yml"),
         ({}, "--search-paths {profile}", "only the placeholder {application}"),
         ({}, "--search-paths confg", "no folder matches the search path confg"),
-        ({}, "--for-nacos", "read as a Spring Cloud Config repository"),
+        ({}, "--from=nacos", "read as a Spring Cloud Config repository"),
         ({}, "-g master", "leave out -g master"),
         ({"bad.yml": "a: ["}, "", "bad.yml: not valid yaml"),
         ({"bad.yml": "a: !prod"}, "", "bad.yml: it has a YAML tag"),

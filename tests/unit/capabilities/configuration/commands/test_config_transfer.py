@@ -28,7 +28,6 @@ COPY = {
 }
 IMPORT = {
     "layout": None,
-    "for_nacos": False,
     "environment": "",
     "search_paths": "",
     "tenant": "",
@@ -191,7 +190,7 @@ def test_all_files_are_validated_before_import(tmp_path: Path) -> None:
         async with connected(target) as registry:
             configuration = registry.configuration
             assert (await configuration.get("a.yaml", group="SHOP")).type == "text"
-            assert (await configuration.get("d.yaml", group="DEFAULT_GROUP")).type == "yaml"
+            assert (await configuration.get("d.yaml", group="default")).type == "yaml"
 
     run(body)
 
