@@ -121,10 +121,9 @@ def test_an_import_goes_where_nacos_clients_look(
 
     async def body(command: Command, configuration: Configuration) -> None:
         file = zipped(tmp_path, {"DEFAULT_GROUP/a.txt": "a"})
-        for place, code in (("-gDEFAULT_GROUP", "nacos-group"), ("-npublic", "nacos-namespace")):
-            with pytest.raises(click.ClickException, match=f"--accept {code}"):
-                await command("import", file, place)
-            await command("import", file, place, "--accept", code)
+        with pytest.raises(click.ClickException, match="--accept nacos-group"):
+            await command("import", file, "-g", "DEFAULT_GROUP")
+        await command("import", file, "-g", "DEFAULT_GROUP", "--accept=nacos-group")
         await command("import", zipped(tmp_path, {"DEFAULT_GROUP/c": "c"}), "--accept=nacos-group")
         assert len(await configuration.items(group="DEFAULT_GROUP")) == 2
         assert not await configuration.items(group="default")

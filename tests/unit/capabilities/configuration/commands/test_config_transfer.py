@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import zipfile
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -210,5 +211,23 @@ def test_an_import_keeps_app_name_beside_other_labels(tmp_path: Path) -> None:
             await call(import_items, target, file=file, **IMPORT)
             labels = [(await registry.configuration.get(each)).labels for each in "ab"]
             assert labels == [{"team": "x", "appName": "shop"}, {"appName": "shop"}]
+
+    run(body)
+
+
+def test_an_import_into_nacoss_default_namespace_needs_acceptance(tmp_path: Path) -> None:
+    """Nacos's clients read `public` from another namespace, so they would find nothing there."""
+    file = tmp_path / "nacos.zip"
+    with zipfile.ZipFile(file, "w") as archive:
+        archive.writestr("SHOP/a.yaml", "a: 1")
+
+    async def body(target: Target) -> None:
+        public = replace(target, namespace="public")
+        with pytest.raises(click.ClickException, match="--accept nacos-namespace"):
+            await call(import_items, public, file=file, **IMPORT)
+        async with connected(public) as registry:
+            assert not await registry.configuration.items(group="SHOP")
+            await call(import_items, public, file=file, accept=("nacos-namespace",), **IMPORT)
+            assert len(await registry.configuration.items(group="SHOP")) == 1
 
     run(body)
