@@ -15,6 +15,7 @@ from support.forked import run_forked
 from support.listing_nacos import ListingNacos, listing_nacos
 from support.migrating import user_of, wait_serving
 from support.nacos_clients import nacos_port
+from support.nacos_moves import write_quiet_log
 from support.planted import (
     PLANTED,
     checked,
@@ -68,7 +69,8 @@ def obstacles(old: ListingNacos, ours: OurNode) -> str:
         cluster = ClusterClient(lambda: ssgovern.connect(ours.process.address))
         http = OldRegistryHttp("Nacos", parse_servers(old.url, 0, ""), 30.0, None)
         try:
-            check = NacosCheck(OldNacosClient(http, ""), NacosNames("default"), cluster, settle_s=0)
+            logs = [write_quiet_log(ours.process.log.with_name("access_log.log"))]
+            check = NacosCheck(OldNacosClient(http, ""), NacosNames("default"), cluster, logs, 0)
             return await check.obstacles_to_finish(print)
         finally:
             await cluster.close()

@@ -57,8 +57,8 @@ def test_a_node_keeps_a_bounded_number_of_private_backups(tmp_path: Path) -> Non
         node.kill()
 
 
-def test_a_readers_backup_succeeds_after_a_saga_and_is_recorded(tmp_path: Path) -> None:
-    """Regression: the first saga made every backup without the right admin fail."""
+def test_a_partial_backup_fails_and_is_recorded_only_if_accepted(tmp_path: Path) -> None:
+    """A narrow token still saves the rest, but only an accepted gap counts as a backup."""
     admin = init("-d", str(tmp_path / "node"))["token"]
     node = NodeProcess(tmp_path / "node", "--telemetry-start", "never")
 
