@@ -18,7 +18,7 @@ _PRIVATE = "10.99.0.1"
 _BALANCERS = {
     "haproxy-tcp": "listen a\n mode tcp\n bind 127.0.0.1:{front}\n server a {host}:{port}\n",
     "haproxy-http": "listen a\n mode http\n bind 127.0.0.1:{front}\n server a {host}:{port}\n",
-    "nginx": "daemon off; master_process off; pid pid; error_log stderr; events {{}}"
+    "nginx": "user root; daemon off; master_process off; pid pid; error_log stderr; events {{}}"
     " http {{ access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .;"
     " uwsgi_temp_path .; scgi_temp_path .; server {{ listen 127.0.0.1:{front};"
     " location / {{ proxy_pass http://{host}:{port}; proxy_http_version 1.1; }} }} }}",
@@ -53,7 +53,7 @@ def test_the_private_network_is_not_everybody(balancer: str) -> None:
         wait_until(lambda: _listens(front))
 
         def advised() -> list[str]:
-            findings = json.loads(site.run("doctor --json").partition("\n}")[0] + "}")["findings"]
+            findings = json.loads(site.run("doctor --json").splitlines()[0])["findings"]
             return [it["detail"] for it in findings if it["check"] == "undeclared-balancer"]
 
         gateway = site.start("gateway", "--host", _PRIVATE, "--port", port, "--concurrency", 1)
@@ -61,7 +61,7 @@ def test_the_private_network_is_not_everybody(balancer: str) -> None:
         assert get(front, "/staff")[0] == 403
         gateway.says("--trusted-proxies")
         assert advised() == ["gateway.entry#staff"]
-        gateway.process.terminate()
+        gateway.process.kill()
         gateway.process.wait()
 
         site.start("gateway", "--host", _PRIVATE, "--port", port, "--trusted-proxies", "none")
