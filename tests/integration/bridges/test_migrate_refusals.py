@@ -241,7 +241,7 @@ def migrate(
 
 @pytest.mark.parametrize("major", [2, 3])
 def test_an_item_that_nacos_decrypts_becomes_a_secret(node: NodeProcess, major: int) -> None:
-    """Ciphertext keeps its data key, and an earlier copy in clear is replaced."""
+    """Ciphertext keeps its data key, and an earlier copy in clear becomes secret too."""
     nacos, namespace = FakeNacos(major), f"cipher-{major}"
     nacos.publish("cipher-aes-db", CLEAR, "c2VhbGVk", "key")
     nacos.publish("cipher-aes-malformed", "a: [", "c2VhbGVk", "key")
@@ -258,6 +258,7 @@ def test_an_item_that_nacos_decrypts_becomes_a_secret(node: NodeProcess, major: 
         done = migrate("nacos", nacos, node, *options)
         assert done.returncode == 0, done
         found = {name: sdk.configuration.get(name) for name in nacos.items}
+        assert sdk.configuration.get("cipher-aes-earlier", version=1).secret
     assert {name: (it.text, it.secret, dict(it.labels)) for name, it in found.items()} == {
         "cipher-aes-db": (CLEAR, True, {}),
         "cipher-aes-malformed": ("a: [", True, {}),
@@ -266,7 +267,6 @@ def test_an_item_that_nacos_decrypts_becomes_a_secret(node: NodeProcess, major: 
         "cipher-kms-sealed": ("c2VhbGVk", False, {"encryptedDataKey": "key"}),
         "plain": ("a: 1", False, {}),
     }
-    assert done.stderr.count("config purge") == 1
     assert migrate("nacos", nacos, node, *options).stdout == ""
 
 
