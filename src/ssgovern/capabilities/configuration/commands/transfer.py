@@ -360,8 +360,6 @@ async def export_items(target: Target, file: Path, prefix: str, all_groups: bool
     return EXIT_OK
 
 
-_KEEPS_NACOS_GROUP = "nacos-group"
-
 _IMPORT_HELP = """\b
 Examples:
   ss-govern config import nacos_config_export.zip -n prod --dry-run
@@ -370,7 +368,7 @@ Examples:
   ss-govern config import config-repo/ --search-paths '{application}' -n prod
   ss-govern config import shop.zip -n prod --secret 'db-*.yaml' --secret 'cipher-*'
 Nacos groups are kept, but DEFAULT_GROUP becomes default, where Nacos clients read it.
-With --accept nacos-group, that group of a zip file keeps its name.
+With --not-for-nacos, that group of a zip file keeps its name.
 Each Apollo application becomes a group, and each non-default cluster a
 group APPLICATION+CLUSTER. With -g all items go to that group. An existing item keeps the type,
 description and labels that the archive does not state. Skipped files are named.
@@ -385,7 +383,11 @@ description and labels that the archive does not state. Skipped files are named.
     type=click.Choice(("nacos", "apollo")),
     help="Layout of the archive.  [default: detected]",
 )
-@click.option("--for-nacos", is_flag=True, hidden=True, expose_value=False)
+@click.option(
+    "--for-nacos/--not-for-nacos",
+    default=True,
+    help="Import only where Nacos clients can read the items.  [default: for-nacos]",
+)
 @click.option("--env", "environment", default="", help="The Apollo environment to import.")
 @click.option("--tenant", default="", metavar="ID", help="The Nacos namespace to read from a dump.")
 @click.option(
@@ -411,6 +413,7 @@ async def import_items(
     target: Target,
     file: Path,
     layout: str | None,
+    for_nacos: bool,
     environment: str,
     tenant: str,
     folder: str,
@@ -427,8 +430,8 @@ async def import_items(
     FILE is a zip file, a folder with a checkout of a Spring Cloud Config repository, or a MySQL
     dump of Nacos's table config_info, which is parsed and never run.
     """
-    for_nacos = not (target.group or file.is_dir() or _KEEPS_NACOS_GROUP in accept)
-    options = ArchiveOptions(layout or "", environment, encoding, folder, for_nacos)
+    maps_group = for_nacos and not (target.group or file.is_dir())
+    options = ArchiveOptions(layout or "", environment, encoding, folder, maps_group)
     with ExitStack() as closing:
         archive: Archive | Dump | Repository
         if file.is_dir():
@@ -469,8 +472,8 @@ async def import_items(
             if not plan.wanted:
                 _show_left_out(listing.left_out)
                 raise InvalidArgumentError(f"there are no items in {file}", field="FILE")
-            if not isinstance(archive, Repository):
-                _check_readable(target.namespace, plan.wanted, accept)
+            if for_nacos and not isinstance(archive, Repository):
+                _check_readable(target.namespace, plan.wanted)
             comment = comment or f"imported from {file.absolute().name}"
             sync = ItemSync(
                 target, configuration, "file", dry_run=dry_run, comment=comment, accept=accept
@@ -478,18 +481,18 @@ async def import_items(
             return await _make(sync, plan.wanted, list(listing.left_out))
 
 
-def _check_readable(namespace: str, groups: Collection[str], accepted: Collection[str]) -> None:
+def _check_readable(namespace: str, groups: Collection[str]) -> None:
     """Refuse the names that Nacos's clients use, because the port translates them to ours."""
-    if NACOS_GROUP in groups and _KEEPS_NACOS_GROUP not in accepted:
+    if NACOS_GROUP in groups:
         raise click.ClickException(
             f"nothing was imported: Nacos clients read {NACOS_GROUP} from the group default."
-            f" Import into that group, or pass --accept {_KEEPS_NACOS_GROUP}"
+            " Import into that group, or pass --not-for-nacos"
         )
-    if namespace == PUBLIC and "nacos-namespace" not in accepted:
+    if namespace == PUBLIC:
         raise click.ClickException(
             f"nothing was imported: Nacos clients read {PUBLIC} from the namespace that"
             " nacos.namespace names, normally default. Import into that namespace, or pass"
-            " --accept nacos-namespace"
+            " --not-for-nacos"
         )
 
 

@@ -287,7 +287,7 @@ def _import_command(namespace: str, group: str, options: ArchiveOptions) -> str:
     """Return the command that does what the import form asks for."""
     words = ["ss-govern", "config", "import", "FILE"]
     if not (group or options.for_nacos):
-        words += ["--accept", "nacos-group"]
+        words.append("--not-for-nacos")
     given = {"-n": namespace, "-g": group, "--env": options.environment, "--folder": options.folder}
     return shlex.join(words + [word for pair in given.items() if pair[1] for word in pair])
 

@@ -117,14 +117,14 @@ def test_an_import_reports_what_it_did_not_do(
 def test_an_import_goes_where_nacos_clients_look(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """`DEFAULT_GROUP` becomes `default`, and a place that they cannot read needs acceptance."""
+    """`DEFAULT_GROUP` becomes `default`, and a place that they cannot read needs an option."""
 
     async def body(command: Command, configuration: Configuration) -> None:
         file = zipped(tmp_path, {"DEFAULT_GROUP/a.txt": "a"})
-        with pytest.raises(click.ClickException, match="--accept nacos-group"):
+        with pytest.raises(click.ClickException, match="--not-for-nacos"):
             await command("import", file, "-g", "DEFAULT_GROUP")
-        await command("import", file, "-g", "DEFAULT_GROUP", "--accept=nacos-group")
-        await command("import", zipped(tmp_path, {"DEFAULT_GROUP/c": "c"}), "--accept=nacos-group")
+        await command("import", file, "-g", "DEFAULT_GROUP", "--not-for-nacos")
+        await command("import", zipped(tmp_path, {"DEFAULT_GROUP/c": "c"}), "--not-for-nacos")
         assert len(await configuration.items(group="DEFAULT_GROUP")) == 2
         assert not await configuration.items(group="default")
         both = {"DEFAULT_GROUP/a.txt": "a", "default/b.txt": "b"}

@@ -28,6 +28,7 @@ COPY = {
     "comment": "",
 }
 IMPORT = {
+    "for_nacos": True,
     "layout": None,
     "environment": "",
     "search_paths": "",
@@ -215,7 +216,7 @@ def test_an_import_keeps_app_name_beside_other_labels(tmp_path: Path) -> None:
     run(body)
 
 
-def test_an_import_into_nacoss_default_namespace_needs_acceptance(tmp_path: Path) -> None:
+def test_an_import_into_nacoss_default_namespace_is_refused(tmp_path: Path) -> None:
     """Nacos's clients read `public` from another namespace, so they would find nothing there."""
     file = tmp_path / "nacos.zip"
     with zipfile.ZipFile(file, "w") as archive:
@@ -223,11 +224,11 @@ def test_an_import_into_nacoss_default_namespace_needs_acceptance(tmp_path: Path
 
     async def body(target: Target) -> None:
         public = replace(target, namespace="public")
-        with pytest.raises(click.ClickException, match="--accept nacos-namespace"):
+        with pytest.raises(click.ClickException, match="--not-for-nacos"):
             await call(import_items, public, file=file, **IMPORT)
         async with connected(public) as registry:
             assert not await registry.configuration.items(group="SHOP")
-            await call(import_items, public, file=file, accept=("nacos-namespace",), **IMPORT)
+            await call(import_items, public, file=file, **IMPORT | {"for_nacos": False})
             assert len(await registry.configuration.items(group="SHOP")) == 1
 
     run(body)
