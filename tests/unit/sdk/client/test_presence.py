@@ -82,6 +82,7 @@ def test_a_program_that_is_stopped_while_it_is_registered_is_drained() -> None:
         (["nacos"], {}, {"killed_s": 30}, 20, True),
         (["nacos"], {"KUBERNETES_SERVICE_HOST": "k"}, {}, 20, True),
         (["eureka"], {"KUBERNETES_SERVICE_HOST": "k", GRACE_PERIOD: "90"}, {}, 70, False),
+        (["nacos"], {"KUBERNETES_SERVICE_HOST": "k", "SUPERVISOR_ENABLED": "1"}, {}, 1, True),
         (["nacos"], {GRACE_PERIOD: "5s"}, {}, 1, True),
     ],
 )
@@ -95,6 +96,7 @@ def test_a_stop_outlasts_the_caches_of_other_registries_clients(
 ) -> None:
     """Regression: it left after 1 s. The pause ends before a kill, and then the log says so."""
     monkeypatch.delenv("KUBERNETES_SERVICE_HOST", raising=False)
+    monkeypatch.delenv("SUPERVISOR_ENABLED", raising=False)
     monkeypatch.setattr(stop_pause, "_CONTAINER_MARKS", ())
     for name, value in variables.items():
         monkeypatch.setenv(name, value)

@@ -20,7 +20,7 @@ _CACHE_S, _EUREKA_CACHE_S = 40.0, 70.0
 """Spring's load balancer keeps a list for 35 s, and Eureka's client fetches one every 30 s."""
 _CLEANUP_S = 10.0
 """The end of the grace period, which is left for running requests and the program's cleanup."""
-_KUBERNETES_S, _DOCKER_S = 30.0, 10.0
+_KUBERNETES_S, _DOCKER_S, _SUPERVISORD_S = 30.0, 10.0, 10.0
 _CONTAINER_MARKS = "/.dockerenv", "/run/.containerenv"
 
 
@@ -31,16 +31,31 @@ class StopPause(NamedTuple):
     needed_s: float
 
 
+def cache_time_s(ports: Collection[str]) -> float:
+    """Return how long the callers at other registries' ports may keep a drained instance."""
+    return _EUREKA_CACHE_S if "eureka" in ports else _CACHE_S if ports else 0.0
+
+
 def stop_pause(ports: Collection[str], left_s: float) -> StopPause:
     """Return the pause for callers at other registries' ports, `left_s` before a kill."""
-    needed_s = _EUREKA_CACHE_S if "eureka" in ports else _CACHE_S if ports else GRACE_S
+    needed_s = max(GRACE_S, cache_time_s(ports))
     return StopPause(max(GRACE_S, min(needed_s, left_s - _CLEANUP_S)), needed_s)
+
+
+def default_pause_s(ports: Collection[str], is_stopping: bool) -> float:
+    """Return a drain's pause. A process that drains itself must also outlive the pause."""
+    if ports and is_stopping:
+        return stop_pause(ports, grace_period_s()).seconds
+    return cache_time_s(ports)
 
 
 def grace_period_s() -> float:
     """Return the time from a stop signal to a kill: the stated one, or the platform's default."""
     if (stated := os.environ.get(GRACE_PERIOD, "").removesuffix("s")).isdecimal():
         return float(stated)
+    # supervisord also does the stopping when it runs inside a pod.
+    if "SUPERVISOR_ENABLED" in os.environ:
+        return _SUPERVISORD_S
     if "KUBERNETES_SERVICE_HOST" in os.environ:
         return _KUBERNETES_S
     # `docker stop` signals the container's first process, which leads its session.

@@ -28,6 +28,7 @@ final class StopPause {
 
   private static final long KUBERNETES_MS = 30_000;
   private static final long DOCKER_MS = 10_000;
+  private static final long SUPERVISORD_MS = 10_000;
 
   private StopPause() {}
 
@@ -41,6 +42,8 @@ final class StopPause {
     String stated = environment.getProperty(GRACE_PERIOD, "");
     if (stated.matches("\\d{1,9}s?")) {
       return 1000 * Long.parseLong(stated.replace("s", "")) - CLEANUP_MS;
+    } else if (environment.containsProperty("SUPERVISOR_ENABLED")) {
+      return SUPERVISORD_MS - CLEANUP_MS;
     } else if (environment.containsProperty("KUBERNETES_SERVICE_HOST")) {
       return KUBERNETES_MS - CLEANUP_MS;
     }

@@ -61,6 +61,7 @@ class ApplicationTest extends Fixture {
     "nacos,SS_GOVERN_GRACE_PERIOD,120,40",
     "eureka,SS_GOVERN_GRACE_PERIOD,120s,70",
     "nacos,KUBERNETES_SERVICE_HOST,api,20",
+    "nacos,SUPERVISOR_ENABLED,1,1",
     "nacos,SS_GOVERN_GRACE_PERIOD,10,1",
     "nacos,ssgovern.drain-pause,0s,0"
   })
