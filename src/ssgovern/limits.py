@@ -437,6 +437,8 @@ The node forwards all these requests as a single client. So this limit must not 
 `AWAIT_APPLIED_MAX` that a single client may use, and must leave room for other requests within
 `IN_FLIGHT_PER_CONNECTION_MAX`.
 """
+HTTP_GRACE_MS = 120_000
+"""The longest pause that an HTTP request can ask for after a drain."""
 HTTP_WAIT_MS = 60_000
 """The longest time for which a long poll may wait."""
 HTTP_WATCH_POLL_MS = 1_000

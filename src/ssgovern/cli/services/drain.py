@@ -23,6 +23,7 @@ from ssgovern.sdk.client.operating.subscribers import (
     ServiceSubscribers,
     Subscriber,
 )
+from ssgovern.sdk.client.registering.stop_pause import cache_time_s
 from ssgovern.sdk.client.registry import Registry
 
 WAIT_S = 30.0
@@ -48,8 +49,8 @@ The instance is disabled, and stays disabled when it registers again: `ss-govern
 orders 10.0.0.7:8080 --enable` puts it back. After --deregister the program's next start gets
 calls again, unless it registers through another registry's port. Exit code 1 if a
 subscriber rejected the change or did not confirm in time, or if the instance registered again
-meanwhile; it is then not deregistered. Callers on the ports of other registries cannot confirm:
-a warning names those ports.
+meanwhile; it is then not deregistered. Callers on the ports of other registries cannot confirm,
+so the command waits for their caches: 40 s, or 70 s for Eureka's clients.
 """
 
 
@@ -150,9 +151,8 @@ def _document(each: Subscriber) -> dict[str, object]:
 @click.option(
     "--grace",
     type=click.FloatRange(min=0.0),
-    default=0.0,
     metavar="SECONDS",
-    help="Time for requests in flight before the instance is deregistered.",
+    help="Pause after subscribers have confirmed.  [default: as long as callers' caches need]",
 )
 @click.option(
     "--wait",
@@ -165,9 +165,23 @@ def _document(each: Subscriber) -> dict[str, object]:
 )
 @client_command
 async def drain(
-    target: Target, service: str, instance_id: str, deregister: bool, grace: float, wait_s: float
+    target: Target,
+    service: str,
+    instance_id: str,
+    deregister: bool,
+    grace: float | None,
+    wait_s: float,
 ) -> int:
     """Take INSTANCE of SERVICE out of traffic, and wait until all subscribers have applied that."""
+
+    def pause_s(delivery: Delivery) -> float:
+        return cache_time_s(delivery.unconfirmed_ports) if grace is None else grace
+
+    def print_progress(delivery: Delivery) -> None:
+        print_unconfirmed(delivery)
+        if delivery.complete and (ports := " and ".join(delivery.unconfirmed_ports)):
+            click.echo(f"waiting {pause_s(delivery):g} s for the callers at {ports}", err=True)
+
     async with connected(target) as registry, naming_group(target, registry, service):
         instance_id = await id_of(target, registry, service, instance_id)
         # A deregistration would hide the instance's host, so this comes first.
@@ -180,11 +194,16 @@ async def drain(
             deregister=deregister,
             grace=grace,
             timeout=wait_s,
-            on_progress=None if target.json else print_unconfirmed,
+            on_progress=None if target.json else print_progress,
         )
         warn_of_dead_nodes(registry)
         release = await _counting_programs(registry, release)
-    code = report(target, release)
+    drained = release.drained
+    assert drained is not None, "a drain reports its delivery"
+    are_caches_out = drained.complete and pause_s(drained) >= cache_time_s(
+        drained.unconfirmed_ports
+    )
+    code = report(target, release, warns_of_ports=not are_caches_out)
     if deregister and release.complete and release.gone is None:
         if not target.json:
             click.echo("It was not deregistered: it registered again meanwhile.", err=True)
@@ -245,7 +264,7 @@ async def _counting_programs(registry: Registry, release: Release) -> Release:
     return replace(release, drained=drained, gone=gone)
 
 
-def report(target: Target, release: Release) -> int:
+def report(target: Target, release: Release, *, warns_of_ports: bool = True) -> int:
     """Print the result and any lagging subscribers; return the exit code."""
     known = release.complete
     asked_to_remove = release.gone is not None
@@ -283,7 +302,8 @@ def report(target: Target, release: Release) -> int:
             f"change: {_names(delivery.silent, delivery.silent_total)}.",
             err=True,
         )
-    print_ports(delivery.unconfirmed_ports, STILL_CALLING)
+    if warns_of_ports:
+        print_ports(delivery.unconfirmed_ports, STILL_CALLING)
     return EXIT_OK if known else EXIT_FAILED
 
 

@@ -12,7 +12,7 @@ import contextlib
 import logging
 import os
 import warnings
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextvars import Context
 from dataclasses import replace
 from types import TracebackType
@@ -66,6 +66,7 @@ from ssgovern.sdk.client.registering.registration import (
     checked,
     checked_revision,
 )
+from ssgovern.sdk.client.registering.stop_pause import default_pause_s
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.sdk.configuration.configuration import ConfigCalls
 from ssgovern.sdk.transactions.calls import TransactionCalls
@@ -721,15 +722,20 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         group: str = DEFAULT_GROUP,
         any_owner: bool = False,
         deregister: bool = False,
-        grace: float = 0.0,
+        grace: float | None = None,
         timeout: float | None = None,
         on_progress: OnDelivery | None = None,
     ) -> Release:
         """Take an instance out of traffic and wait until every live subscriber knows.
 
-        If `deregister` is true, the call then allows `grace` seconds for calls in flight, removes
-        the instance, and waits for the subscribers again. The instance is not removed if a
-        subscriber was too slow, or if its id was registered again in the meantime.
+        The call then pauses for `grace` seconds, which do not count against the timeout. By default
+        it pauses only for callers at other registries' ports, whose caches need 40 or 70 s. An
+        owner's pause ends before its supervisor would kill it. `on_progress` gets the complete
+        delivery before a pause.
+
+        If `deregister` is true, the call then removes the instance, and waits for the subscribers
+        again. The instance is not removed if a subscriber was too slow, or if its id was registered
+        again in the meantime.
 
         If this client owns the instance, draining sets its status to stopping, until it is
         registered again. With `any_owner`, draining sets `enabled=False` instead. That lasts until
@@ -738,30 +744,38 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         """
         key = self._key(service, group)
         check_instance_id(arguments.text("instance_id", instance_id))
-        grace = arguments.seconds("grace", grace)
+        grace = None if grace is None else arguments.seconds("grace", grace)
         deadline = self._deadline(timeout)
-        steps = self._drain_steps(key, instance_id, any_owner, deadline, grace, on_progress)
+
+        async def pause(delivery: Delivery) -> None:
+            nonlocal deadline
+            pause_s = (
+                default_pause_s(delivery.unconfirmed_ports, not any_owner)
+                if grace is None
+                else grace
+            )
+            if pause_s and on_progress is not None:
+                on_progress(delivery)
+            deadline += pause_s
+            await asyncio.sleep(pause_s)
+
+        steps = self._drain_steps(key, instance_id, any_owner, lambda: deadline, pause, on_progress)
         drained, removal = await drain_instance(
-            steps, as_owner=not any_owner, deregister=deregister, grace_s=grace
+            steps, as_owner=not any_owner, deregister=deregister
         )
         if removal is None:
             return Release(key, instance_id, drained, removed=False, gone=None)
-        return await self._released(
-            key, instance_id, drained, removal, deadline + grace, on_progress
-        )
+        return await self._released(key, instance_id, drained, removal, deadline, on_progress)
 
     def _drain_steps(
         self,
         key: ServiceKey,
         instance_id: str,
         any_owner: bool,
-        deadline: float,
-        grace_s: float,
+        deadline: Callable[[], float],
+        pause: Callable[[Delivery], Awaitable[None]],
         on_progress: OnDelivery | None,
     ) -> DrainSteps:
-        # The grace period does not count against the timeout.
-        after_grace = deadline + grace_s
-
         async def update(change: native_pb2.InstanceChange) -> native_pb2.UpdateResponse:
             request = native_pb2.UpdateRequest(
                 service=key_to_wire(key),
@@ -769,16 +783,16 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
                 any_owner=any_owner,
                 change=change,
             )
-            return await self._call_update(request, key, deadline)
+            return await self._call_update(request, key, deadline())
 
         async def wait(position: LogPosition) -> Delivery:
-            return await wait_for_delivery(self._session, key, position, deadline, on_progress)
+            return await wait_for_delivery(self._session, key, position, deadline(), on_progress)
 
         async def remove(revision: int) -> native_pb2.DeregisterResponse | None:
             if any_owner:
                 # This conditional delete is safe to retry, because revisions are never reused.
                 return await self._deregister(
-                    key, instance_id, after_grace, any_owner=True, if_revision=revision
+                    key, instance_id, deadline(), any_owner=True, if_revision=revision
                 )
             # Do not remove an instance that was registered again during the drain. This client owns
             # the instance, so it can tell that from its own record of registrations (`_holdings`),
@@ -786,14 +800,14 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
             held = self._holdings.held(key, instance_id)
             if held is not None and held.status in (Status.UP, Status.STARTING):
                 return None
-            return await self._deregister(key, instance_id, after_grace)
+            return await self._deregister(key, instance_id, deadline())
 
         async def read() -> Instance | None:
-            left_s = max(0.0, after_grace - asyncio.get_running_loop().time())
+            left_s = max(0.0, deadline() - asyncio.get_running_loop().time())
             instances = await self.get(key.service, group=key.group, timeout=left_s)
             return next((each for each in instances if each.id == instance_id), None)
 
-        return DrainSteps(update, wait, remove, read)
+        return DrainSteps(update, wait, pause, remove, read)
 
     async def _released(
         self,

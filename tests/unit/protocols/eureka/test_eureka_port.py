@@ -303,7 +303,7 @@ def test_a_drain_names_the_port_that_it_cannot_vouch_for(tmp_path: Path) -> None
     async def body(served: Served) -> None:
         for port, expected in ((81, ()), (82, ("eureka",))):
             await served.registry.register("pay", host="10.0.0.2", port=port)
-            release = await served.registry.drain("pay", f"10.0.0.2:{port}")
+            release = await served.registry.drain("pay", f"10.0.0.2:{port}", grace=0)
             assert release.drained is not None
             assert release.drained.unconfirmed_ports == expected
             await read(served.http["eureka"], "apps")

@@ -90,7 +90,7 @@ def test_on_the_zookeeper_port(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) 
         async with kazoo(served.ports["zookeeper"]) as client:
             path = "/dubbo/com.shop.Orders/providers"
             await asyncio.to_thread(client.ChildrenWatch, path, lists.append)
-            release = await served.registry.drain("orders", f"{HOST}:3", any_owner=True)
+            release = await served.registry.drain("orders", f"{HOST}:3", any_owner=True, grace=0)
             assert release.drained is not None
             assert release.drained.unconfirmed_ports == ("zookeeper",)
             await change(served, port=3, enabled=True)

@@ -257,7 +257,7 @@ def test_a_drain_removes_the_instance_unless_it_was_replaced(replaced: bool) -> 
             return await registry.await_applied(ORDERS.service, position)
 
         delivery, removal = await registrar.drain(
-            InstanceRef(ORDERS, "a", LEASE), wait, deregister=True
+            InstanceRef(ORDERS, "a", LEASE), wait, lambda _: asyncio.sleep(0), deregister=True
         )
         assert (delivery.complete, removal is None) == (True, replaced)
         assert await ids(registry) == (["a"] if replaced else [])

@@ -18,8 +18,8 @@ OURS = {"x-ss-govern-console": "1"}
 ORDERS = "/do/services/default/default/orders"
 
 
-def test_a_drain_warns_of_callers_on_other_ports(tmp_path: Path) -> None:
-    """Once a port's client has read the service, a drain of one or of several names the port."""
+def test_disabling_warns_of_callers_on_other_ports(tmp_path: Path) -> None:
+    """Once a port's client has read the service, disabling one or several names the port."""
     port = free_port()
 
     async def body(served: Served) -> None:
@@ -32,9 +32,9 @@ def test_a_drain_warns_of_callers_on_other_ports(tmp_path: Path) -> None:
         ) as console:
             assert (await console.post(f"{ORDERS}/a/drain")).json() == {"told": "a is drained"}
             await served.http["eureka"].get("/eureka/apps")
-            for path, ids in (("b/drain", []), ("drain", ["c", "d"])):
+            for path, ids in (("b/disable", []), ("disable", ["c", "d"])):
                 told = (await console.post(f"{ORDERS}/{path}", data={"id": ids})).json()["told"]
-                assert told.count("drained; callers that use the port for eureka cannot") == 1
+                assert told.count("; callers that use the port for eureka cannot") == 1
 
     with_protocols(tmp_path, "eureka", body, {"http.port": str(port)})
 

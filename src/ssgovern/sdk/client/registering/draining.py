@@ -9,7 +9,6 @@ instance that was registered under the same id in the meantime is not removed.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
@@ -36,6 +35,8 @@ class DrainSteps(NamedTuple):
     update: Callable[[native_pb2.InstanceChange], Awaitable[native_pb2.UpdateResponse]]
     wait: Callable[[LogPosition], Awaitable[Delivery]]
     """Waits until subscribers have applied a position, or time is up."""
+    pause: Callable[[Delivery], Awaitable[None]]
+    """Allows time for calls in flight, and for the callers that cannot confirm."""
     remove: Callable[[int], Awaitable[native_pb2.DeregisterResponse | None]]
     """Removes the instance if it is still at the given revision; otherwise returns None."""
     read: Callable[[], Awaitable[Instance | None]]
@@ -43,7 +44,7 @@ class DrainSteps(NamedTuple):
 
 
 async def drain_instance(
-    steps: DrainSteps, *, as_owner: bool, deregister: bool, grace_s: float = 0.0
+    steps: DrainSteps, *, as_owner: bool, deregister: bool
 ) -> tuple[Delivery, native_pb2.DeregisterResponse | None]:
     """Drain an instance; return the result of the wait, and any deregister response."""
     if as_owner:
@@ -55,10 +56,10 @@ async def drain_instance(
         change = native_pb2.InstanceChange(out_of_service=True)
     updated = await steps.update(change)
     delivery = await steps.wait(LogPosition(updated.epoch, updated.revision))
-    if not (deregister and delivery.complete):
+    if not delivery.complete:
         return delivery, None
-    await asyncio.sleep(grace_s)
-    return delivery, await _remove_unless_replaced(steps, updated.instance)
+    await steps.pause(delivery)
+    return delivery, await _remove_unless_replaced(steps, updated.instance) if deregister else None
 
 
 async def _remove_unless_replaced(

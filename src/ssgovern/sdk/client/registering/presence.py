@@ -202,7 +202,7 @@ class Presence:
             )
             return
         try:
-            release = await held.drain(deregister=False, timeout=timeout)
+            release = await held.drain(deregister=False, grace=0.0, timeout=timeout)
         except SsGovernError as error:
             self._log(WARNING, f"{name} was not drained: {error}")
             return

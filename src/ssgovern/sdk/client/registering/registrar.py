@@ -315,13 +315,14 @@ class Registrar:
         self,
         target: InstanceRef,
         wait: Callable[[LogPosition], Awaitable[Delivery]],
+        pause: Callable[[Delivery], Awaitable[None]],
         *,
         deregister: bool,
     ) -> tuple[Delivery, native_pb2.DeregisterResponse | None]:
         """Drain an instance; return the delivery report, and the response if it was removed.
 
         The report comes from `wait`, which waits until subscribers have applied a log position, as
-        `Registry.await_applied` does.
+        `Registry.await_applied` does. `pause` follows if they all have.
         """
 
         async def remove(revision: int) -> native_pb2.DeregisterResponse:
@@ -331,7 +332,7 @@ class Registrar:
             found = await self.find(target.key, target.id)
             return None if found is None else instance_from_wire(found)
 
-        steps = DrainSteps(lambda change: self.update(target, change), wait, remove, read)
+        steps = DrainSteps(lambda change: self.update(target, change), wait, pause, remove, read)
         delivery, removal = await drain_instance(
             steps, as_owner=target.lease is not None, deregister=deregister
         )

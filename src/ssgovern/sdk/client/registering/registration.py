@@ -71,7 +71,7 @@ class _Owner(Protocol):
         *,
         group: str,
         deregister: bool,
-        grace: float,
+        grace: float | None,
         timeout: float | None,
     ) -> Release: ...
 
@@ -190,7 +190,7 @@ class Registration:
         self,
         *,
         deregister: bool = True,
-        grace: float = 0.0,
+        grace: float | None = None,
         timeout: float | None = None,
     ) -> Release:
         """Mark the instance as stopping, wait for subscribers and `grace`, then remove it.

@@ -297,7 +297,7 @@ class Drained(Body):
     rejected_total: int
     silent_total: int = Field(description="subscribers that do not report what they have applied")
     unconfirmed_ports: list[str] = Field(
-        description="ports of other registries whose callers may still use the instance"
+        description="ports of other registries, whose callers confirm nothing"
     )
     unreachable_nodes: list[int] = Field(
         description="nodes that did not answer for their subscribers"

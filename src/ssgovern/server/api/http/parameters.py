@@ -378,6 +378,13 @@ class DrainAsk(Ask):
     timeout_ms: int = Field(
         default=15_000, ge=0, le=limits.HTTP_WAIT_MS, description="how long to wait for subscribers"
     )
+    grace_ms: int | None = Field(
+        default=None,
+        ge=0,
+        le=limits.HTTP_GRACE_MS,
+        description="pause after they have confirmed. By default, 40 or 70 s if other registries'"
+        " clients cache the list and the request has no lease",
+    )
     deregister: bool = Field(
         default=False, description="also remove it once every live subscriber knows"
     )

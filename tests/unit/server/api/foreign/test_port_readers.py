@@ -48,7 +48,7 @@ def test_a_port_is_not_named_for_the_other_services_of_a_group(
             await served.registry.register(service, host="10.0.0.2", port=80)
         await _read_pay(served, protocol)
         for service, expected in (("pay", (protocol,)), ("mail", ())):
-            release = await served.registry.drain(service, "10.0.0.2:80")
+            release = await served.registry.drain(service, "10.0.0.2:80", grace=0)
             assert release.drained is not None
             assert release.drained.unconfirmed_ports == expected
 

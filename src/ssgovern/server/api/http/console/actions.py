@@ -6,6 +6,7 @@ Every action is idempotent and returns a one-sentence result.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import NamedTuple
 
 from starlette.responses import Response
@@ -24,7 +25,7 @@ from ssgovern.server.api.http.endpoints.cluster import decide
 from ssgovern.server.api.http.endpoints.draining import drain_via_cluster_client
 from ssgovern.server.api.http.endpoints.writes import change
 from ssgovern.server.api.http.problems import RefusedError
-from ssgovern.server.api.http.request import actor_of, caller_of
+from ssgovern.server.api.http.request import actor_of, caller_of, give_time
 from ssgovern.server.service.guards import Guard
 from ssgovern.server.service.node_guards import DRAIN, UPDATE
 from ssgovern.wire.pb import native_pb2
@@ -91,9 +92,14 @@ async def _act(site: Site, call: ConsoleCall, id_: str, form: Mapping[str, str])
         case "enable" | "disable":
             wanted.out_of_service = action == "disable"
         case "drain":
-            patience_ms = limits.CONSOLE_DRAIN_MS
             delivery, _ = await drain_via_cluster_client(
-                cluster_client, actor, caller_of(call.scope), target, patience_ms, deregister=False
+                cluster_client,
+                actor,
+                caller_of(call.scope),
+                target,
+                limits.CONSOLE_DRAIN_MS,
+                partial(give_time, call.scope),
+                deregister=False,
             )
             text = say("did_drain" if delivery.complete else "did_disable", id=id_)
             return ActionReport(text, delivery.complete, _doubts(call, delivery))
@@ -131,7 +137,8 @@ def _doubts(call: ConsoleCall, delivery: Delivery) -> str:
     if not (delivery.complete or doubts):
         doubts.append(say("delivery_unknown"))
     if ports := "/".join(delivery.unconfirmed_ports):
-        kinds = {"drain": "calling", "disable": "calling", "metadata": "refreshing"}
+        drain = "paused" if delivery.complete else "calling"
+        kinds = {"drain": drain, "disable": "calling", "metadata": "refreshing"}
         kind = kinds.get(call.names["action"], "ignoring")
         doubts.append(say(f"delivery_ports_{kind}", ports=ports))
     return "; ".join(doubts)

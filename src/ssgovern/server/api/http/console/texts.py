@@ -380,9 +380,11 @@ OWN_TEXTS = {
     ),
     "enable_ask": Text("Put {id} back in service?", "重新上线 {id}？"),
     "drain_ask": Text(
-        "Drain {id}? This takes it out of service and waits for every live subscriber. It stays"
-        " out until you enable it, also after a restart.",
-        "摘流下线 {id}？将其下线并等待所有在线订阅者确认。在重新上线之前，即使重启也保持下线。",
+        "Drain {id}? This takes it out of service and waits for every live subscriber, and up"
+        " to 70 s for other registries' clients. It stays out until you enable it, also after a"
+        " restart.",
+        "摘流下线 {id}？将其下线并等待所有在线订阅者确认，对其他注册中心的客户端最多再等 70 秒。"
+        "在重新上线之前，即使重启也保持下线。",
     ),
     "pick": Text("Select {id}", "选择 {id}"),
     "pick_all": Text("Select all shown", "选择所有显示的实例"),
@@ -402,9 +404,10 @@ OWN_TEXTS = {
     ),
     "drain_n_ask": Text(
         "Drain {n} instances: {ids}? This takes them out of service and waits for every live"
-        " subscriber. They stay out until you enable them, also after a restart.",
-        "摘流下线 {n} 个实例：{ids}？将其下线并等待所有在线订阅者确认。"
-        "在重新上线之前，即使重启也保持下线。",
+        " subscriber, and up to 70 s for other registries' clients. They stay out until you enable"
+        " them, also after a restart.",
+        "摘流下线 {n} 个实例：{ids}？将其下线并等待所有在线订阅者确认，"
+        "对其他注册中心的客户端最多再等 70 秒。在重新上线之前，即使重启也保持下线。",
     ),
     "did_disable_n": Text("{n} out of service", "已下线 {n} 个"),
     "did_enable_n": Text("{n} back in service", "已上线 {n} 个"),
@@ -443,6 +446,11 @@ OWN_TEXTS = {
     "delivery_unknown": Text(
         "not every node has confirmed that its subscribers have the change",
         "并非所有节点都已确认其订阅者收到了此变更",
+    ),
+    "delivery_ports_paused": Text(
+        "callers that use the port for {ports} cannot confirm, so the drain has waited for their"
+        " default cache time",
+        "使用 {ports} 端口的调用方无法确认，因此摘流已按它们默认的缓存时间等待",
     ),
     "delivery_ports_calling": Text(
         "callers that use the port for {ports} cannot confirm, and may call until their next"

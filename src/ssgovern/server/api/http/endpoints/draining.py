@@ -1,15 +1,20 @@
 """Endpoints that list the subscribers of a service and drain instances.
 
 `Registrar` runs the drain; the node's own client collects the subscribers' positions from all
-nodes. Invariant: no request waits for subscribers longer than its caller specified.
+nodes. Invariant: no request waits for subscribers longer than its caller specified; the pause for
+callers' caches comes on top.
 """
 
 from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
 
 from ssgovern import limits
 from ssgovern.model import ORIGIN, LogPosition
 from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.sdk.client.registering.registrar import InstanceRef
+from ssgovern.sdk.client.registering.stop_pause import cache_time_s
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.answers import Answer
@@ -84,7 +89,9 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
         request.caller,
         target,
         body.timeout_ms,
+        request.give_time,
         deregister=body.deregister,
+        grace_ms=body.grace_ms,
     )
     # A caller without read access to the service gets only counts, not the subscribers' names or
     # addresses.
@@ -115,14 +122,17 @@ async def drain_via_cluster_client(
     caller: str,
     target: InstanceRef,
     timeout_ms: int,
+    give_time: Callable[[int], None],
     *,
     deregister: bool,
+    grace_ms: int | None = None,
 ) -> tuple[Delivery, native_pb2.DeregisterResponse | None]:
     """Take an instance out of service and wait for subscribers to apply that change.
 
     Return the delivery report, and the response if the instance was removed. It is removed only
     with `deregister`, and only if the delivery is complete. Raises OverloadedError, before changing
-    anything, if too many drains are in progress for the quota of `caller`.
+    anything, if too many drains are in progress for the quota of `caller`. `give_time` extends the
+    request for the pause that follows a complete delivery.
     """
     key = target.key
 
@@ -132,10 +142,17 @@ async def drain_via_cluster_client(
             key.service, position, group=key.group, timeout=timeout_ms / 1000.0 + _ANSWER_S
         )
 
+    async def pause(delivery: Delivery) -> None:
+        # A lease's owner pauses by itself, because only it knows when it will be killed.
+        needed_s = cache_time_s(delivery.unconfirmed_ports) if target.lease is None else 0.0
+        if pause_ms := round(1000 * needed_s) if grace_ms is None else grace_ms:
+            give_time(pause_ms + 4 * limits.HTTP_FORWARD_MS)
+            await asyncio.sleep(pause_ms / 1000.0)
+
     with writes.changing(cluster_client, DRAIN, actor, target) as registrar:
         cluster_client.drains.check(caller, "requests to drain an instance wait at this node")
         cluster_client.drains.acquire(caller)
         try:
-            return await registrar.drain(target, wait, deregister=deregister)
+            return await registrar.drain(target, wait, pause, deregister=deregister)
         finally:
             cluster_client.drains.release(caller)
