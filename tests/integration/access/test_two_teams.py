@@ -281,7 +281,7 @@ def consumers(team: Team, other: Team) -> None:
     """A team cannot make a key for the other's consumer."""
     company, name, host = team.company, f"for-{team.name}", f"keys.{team.name}.test"
     entry = f"{{forward: {team.web}, auth: {{keys: [{name}]}}}}"
-    team.run("rules apply - --wait", team.entries("keys", entry, hosts=host)[1])
+    team.run("rules apply - --wait --accept open-entry", team.entries("keys", entry, hosts=host)[1])
     add = f"consumers add {name} --json --wait --part"
     key = json.loads(team.run(f"{add} {team.name}-keys"))["key"]
     assert company.served(host, **{"x-api-key": key}) == team.web
