@@ -261,13 +261,20 @@ def test_mail_is_encrypted_verified_and_judged(tmp_path: Path) -> None:
     assert mail.get_content().startswith(LINE)
 
 
+@pytest.mark.parametrize("type_", ["webhook", "wecom", "alertmanager"])
+def test_an_uncertain_message_is_repeated_by_default(type_: str) -> None:
+    """Regression: after a timeout or a 504, nobody heard of the alarm for an hour."""
+    receivers, _, _ = parse_receivers(f'[ops]\ntype = "{type_}"\nurl = "http://a/"'.encode())
+    assert receivers["ops"].repeat_if_unsure
+
+
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
 def test_the_file_is_read_as_editors_save_it(encoding: str) -> None:
     """Byte order marks, CRLF, letter case and hyphens make no difference."""
     text = (
-        '["运维"]\r\nType = "We-Com"\r\nURL = " http://127.0.0.1/k "\r\nrepeat-if-unsure = true\r\n'
+        '["运维"]\r\nType = "We-Com"\r\nURL = " http://127.0.0.1/k "\r\nrepeat-if-unsure=false\r\n'
     )
-    wanted = AlarmReceiver(type="wecom", url="http://127.0.0.1/k", repeat_if_unsure=True)
+    wanted = AlarmReceiver(type="wecom", url="http://127.0.0.1/k", repeat_if_unsure=False)
     assert parse_receivers(text.encode(encoding)) == ({"运维": wanted}, [], {})
 
 

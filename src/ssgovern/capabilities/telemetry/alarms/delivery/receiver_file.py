@@ -89,7 +89,7 @@ def _receiver(table: object) -> AlarmReceiver:
     if is_mail:
         _read_mail_keys(given)
     if TYPES[type_].is_refreshed:
-        given |= {"repeat_if_unsure": True, "notices": ()}
+        given |= {"notices": ()}
     return AlarmReceiver(**{**given, "type": type_}, language=language)
 
 

@@ -28,7 +28,8 @@ class AlarmReceiver:
     ca_file: str = ""
     sender: str = ""
     to: tuple[str, ...] = ()
-    repeat_if_unsure: bool = False
+    repeat_if_unsure: bool = True
+    """Whether a message that may not have arrived is sent again."""
     language: Language = "en"
     notices: tuple[str, ...] | None = None
     """The kinds of notices that it gets. None: rollouts of the services whose alarms it gets."""
