@@ -141,19 +141,19 @@ def change_of(
         done = Text("published", "已发布")
     page = f"/config/{part(key.namespace)}/{part(key.group)}/{part(key.service)}"
     command = action = ""
+    # Whoever undoes a switch's last change means to end it. An earlier one may hide later ones.
+    is_switch = document is not None and document.kind == "switch"
+    options = ("--accept", "switch-off") if is_switch and number == newest else ()
     if replaced:
-        command = command_line(key, f"{noun} restore", name, str(replaced))
+        command = command_line(key, f"{noun} restore", name, str(replaced), options=options)
         action = f"/do{page}/restore?version={replaced}&at={0 if version.deleted else number}"
     elif replaced == 0 and not version.deleted:
-        command, action = command_line(key, f"{noun} delete", name), f"/do{page}/delete?at={number}"
+        command = command_line(key, f"{noun} delete", name, options=options)
+        action = f"/do{page}/delete?at={number}"
     return SystemChange(
         id=f"item:{key}#{number}",
         time_ms=version.published_at_ms,
-        kind="configuration"
-        if document is None
-        else "switch"
-        if document.kind == "switch"
-        else "rule",
+        kind="configuration" if document is None else "switch" if is_switch else "rule",
         namespace=key.namespace,
         group=key.group,
         service=_owner(key.service),
