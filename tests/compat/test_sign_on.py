@@ -269,8 +269,8 @@ def test_a_local_admin_gets_in_while_the_provider_is_down(company: Company, new_
 
 
 def _signed_on(company: Company, path: str) -> tuple[httpx.Response, dict[str, str]]:
-    """Sign on as `eve` without a browser; return the last page and the console's cookies."""
-    company.people["u9"] = {"preferred_username": "eve", "groups": ["ops"]}
+    """Sign on as `ivy` without a browser; return the last page and the console's cookies."""
+    company.people["u9"] = {"preferred_username": "ivy", "groups": ["ops"]}
     (company.root / "people.json").write_text(json.dumps(company.people))
     with httpx.Client(trust_env=False, follow_redirects=True, timeout=60) as web:
         page = web.get(company.console + path)
@@ -279,13 +279,14 @@ def _signed_on(company: Company, path: str) -> tuple[httpx.Response, dict[str, s
         return page, {"cookie": f"ssgovern-session={web.cookies.get('ssgovern-session')}"}
 
 
-@pytest.mark.parametrize("commands", [("set eve --disable", "set eve --enable"), ("remove eve",)])
+@pytest.mark.parametrize("commands", [("set ivy --disable", "set ivy --enable"), ("remove ivy",)])
 def test_a_new_sign_on_revives_no_login(company: Company, commands: tuple[str, ...]) -> None:
     """A person who returns has the same name and subject, and yet none of the earlier logins."""
 
     def log_in() -> list[dict[str, str]]:
         page = _signed_on(company, f"/login/sso?command=0-{'0' * 32}")[0]
         token = page.text.partition('readonly value="')[2].partition('"')[0]
+        assert token, page.text
         return [_signed_on(company, "/login/sso")[1], {"authorization": f"Bearer {token}"}]
 
     def statuses(logins: list[dict[str, str]]) -> list[int]:
