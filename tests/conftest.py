@@ -18,6 +18,7 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from ssgovern.sdk.client.connecting.introduction import PROCESS_SERVICE
+from ssgovern.sdk.client.registering import stop_pause
 
 pytest_plugins = ["support.attempts", "support.failures", "support.stages"]
 
@@ -121,6 +122,13 @@ def _cheap_password_hashes() -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(argon2, "PasswordHasher", cheap)
         yield
+
+
+@pytest.fixture
+def short_caches(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Shorten a drain's pause in this process, for tests whose clients cache no list."""
+    monkeypatch.setattr(stop_pause, "_CACHE_S", 0.01)
+    monkeypatch.setattr(stop_pause, "_EUREKA_CACHE_S", 0.01)
 
 
 @pytest.fixture(autouse=True)

@@ -42,7 +42,8 @@ from ssgovern.capabilities.configuration.commands.waiting import wait_for_progra
 from ssgovern.capabilities.rollouts import preflight
 from ssgovern.capabilities.rules import consumers
 from ssgovern.protocols.nacos import limits as nacos_limits
-from ssgovern.sdk.client.registering import stop_pause
+
+pytestmark = pytest.mark.usefixtures("short_caches")
 
 Kinds = Sequence[type[Program]]
 _E2E = pytest.mark.stage("e2e")
@@ -57,13 +58,6 @@ _REFUSING = [
 ]
 _LONG_S, _SHORT_S = 60, 0.4
 """How long an operation waits if it must succeed, and if it must fail."""
-
-
-@pytest.fixture(autouse=True)
-def _short_caches(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The clients in these tests cache no list, so a drain need not pause for long."""
-    monkeypatch.setattr(stop_pause, "_CACHE_S", 0.01)
-    monkeypatch.setattr(stop_pause, "_EUREKA_CACHE_S", 0.01)
 
 
 class Row(NamedTuple):

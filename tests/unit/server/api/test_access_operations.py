@@ -39,6 +39,8 @@ from ssgovern.server.service.guards import NO_GUARD, Guard
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
+pytestmark = pytest.mark.usefixtures("short_caches")
+
 _ROLE = "caller"
 _HARMLESS = "nowhere", "*", ["telemetry-read"]
 

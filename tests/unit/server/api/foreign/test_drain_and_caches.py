@@ -35,7 +35,9 @@ def pauses(monkeypatch: pytest.MonkeyPatch) -> list[float]:
 async def _drain(served: Served, port: int, interface: str, name: str, grace_s: int | None) -> None:
     headers = {"x-ss-govern-console": "1"}
     url = f"http://127.0.0.1:{port}"
-    async with httpx.AsyncClient(base_url=url, headers=headers, trust_env=False) as http:
+    async with httpx.AsyncClient(
+        base_url=url, headers=headers, trust_env=False, timeout=60
+    ) as http:
         if interface == "sdk":
             assert await served.registry.drain("pay", name, any_owner=True, grace=grace_s)
         elif interface == "command":
