@@ -436,6 +436,10 @@ async def a_relayed_pattern_shows_only_what_the_client_may_read(cluster: PolledC
     )
 
 
+_SEEDS = {clients_follow_at_the_holders_while_no_majority_runs: 3}
+"""At some seeds the kills also interrupt the relay's feed, which hides the planted bug."""
+
+
 def _play(body: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
     async def guarded(cluster: PolledCluster) -> None:
         await AccessAdministration(cluster.admin).create_token(roles=["admin"])
@@ -443,7 +447,8 @@ def _play(body: Scenario, monkeypatch: pytest.MonkeyPatch) -> None:
 
     monkeypatch.setattr(limits, "HOME_CLIENTS_PER_SERVICE_MAX", 20)
     settings = GUARDED | {"cluster.copies": "2", "cluster.min_in_sync": "1"}
-    with_polled_cluster(guarded, NODES, settings, token=ADMIN.text, shards=16)
+    for seed in range(_SEEDS.get(body, 1)):
+        with_polled_cluster(guarded, NODES, settings, token=ADMIN.text, seed=seed, shards=16)
 
 
 _FAST = (
