@@ -4,19 +4,16 @@ This module knows nothing about the registry. A termination signal is held back 
 is called. Other signals are forwarded immediately.
 
 Invariants: the program inherits the standard streams that are not replaced; every child process is
-reaped, including the orphans that this process inherits when it is PID 1 of a container; on
-Linux, the program gets SIGTERM if this process is killed.
+reaped, including the orphans that this process inherits when it is PID 1 of a container.
 """
 
 from __future__ import annotations
 
 import asyncio
-import ctypes
 import os
 import signal
 import subprocess
-import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from types import TracebackType
 from typing import Self
 
@@ -30,7 +27,6 @@ _PASSED_ON = (
     signal.SIGTTIN,
     signal.SIGTTOU,
 )
-_PR_SET_PDEATHSIG = 1
 
 
 class Program:
@@ -74,7 +70,6 @@ class Program:
             stderr=descriptors.get(2),
             env={**os.environ, **variables},
             start_new_session=True,
-            preexec_fn=_ending_with_parent(),
         )
         return self._process.pid
 
@@ -137,15 +132,3 @@ class Program:
                 process.returncode = code
                 self.code = code if code >= 0 else 128 - code
                 self.ended.set()
-
-
-def _ending_with_parent() -> Callable[[], object] | None:
-    """Return what a child calls to get SIGTERM at its parent's death.
-
-    SIGKILL would leave a server's workers behind. The call takes no lock, so it is safe after a
-    fork although this process has threads.
-    """
-    if sys.platform != "linux":
-        return None
-    prctl = ctypes.CDLL(None).prctl
-    return lambda: prctl(_PR_SET_PDEATHSIG, signal.SIGTERM.value)
