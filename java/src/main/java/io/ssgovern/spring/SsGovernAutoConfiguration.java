@@ -5,6 +5,7 @@ import io.ssgovern.spring.balancer.Fallbacks;
 import io.ssgovern.spring.balancer.SwitchAnswers;
 import io.ssgovern.spring.calls.Target;
 import io.ssgovern.spring.clients.ClientConfiguration;
+import io.ssgovern.spring.clients.FeignConfiguration;
 import io.ssgovern.spring.dubbo.DubboConfiguration;
 import io.ssgovern.spring.gateways.GatewayConfiguration;
 import io.ssgovern.spring.json.Json;

@@ -1,5 +1,5 @@
 /**
- * The starter's public interface, and the entry points by which Spring, Dubbo and Feign load it.
+ * The starter's public interface, and the auto-configurations by which Spring loads it.
  *
  * <p>Applications use {@link io.ssgovern.spring.Guarded}, {@link io.ssgovern.spring.CallFallback},
  * {@link io.ssgovern.spring.CallRefusedException}, {@link io.ssgovern.spring.DefaultFeignFallback},
@@ -12,7 +12,7 @@
  *   <li>Support: internals, settings, threads.
  *   <li>Spring Cloud's services: nodes, balancer, tracing, registry.
  *   <li>Hooks: clients, servers, gateways, dubbo, methods, messages, sentinel, reporting, config.
- *   <li>The application's view: actuator, startup, and the entry points in this package.
+ *   <li>The application's view: actuator, startup, and the auto-configurations in this package.
  * </ol>
  */
 package io.ssgovern.spring;

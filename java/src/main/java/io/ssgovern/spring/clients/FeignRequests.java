@@ -9,20 +9,20 @@ import java.util.TreeMap;
 import org.springframework.cloud.client.ServiceInstance;
 
 /** Changes the headers of Feign's requests, which are immutable. */
-public final class FeignRequests {
+final class FeignRequests {
   /** Returns a copy of a request's headers that can be changed. */
-  public static Map<String, Collection<String>> headersOf(Request request) {
+  static Map<String, Collection<String>> headersOf(Request request) {
     Map<String, Collection<String>> headers = new TreeMap<>(String.CASE_INSENSITIVE_ORDER);
     headers.putAll(request.headers());
     return headers;
   }
 
-  public static void addHeaders(ServiceInstance chosen, Map<String, Collection<String>> headers) {
+  static void addHeaders(ServiceInstance chosen, Map<String, Collection<String>> headers) {
     Endpoint.headersOf(chosen, "Feign")
         .forEach((name, value) -> headers.put(name, Collections.singletonList(value)));
   }
 
-  public static Request withHeaders(Request old, Map<String, Collection<String>> headers) {
+  static Request withHeaders(Request old, Map<String, Collection<String>> headers) {
     return Request.create(
         old.httpMethod(), old.url(), headers, old.body(), old.charset(), old.requestTemplate());
   }

@@ -8,7 +8,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import feign.Client;
 import feign.Request;
 import feign.Response;
-import io.ssgovern.spring.FeignAttempts;
 import io.ssgovern.spring.balancer.Balancer;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.calls.CallContext;

@@ -1,7 +1,5 @@
-package io.ssgovern.spring;
+package io.ssgovern.spring.config;
 
-import io.ssgovern.spring.config.InPlaceRebinder;
-import io.ssgovern.spring.config.RebinderAutoConfiguration;
 import io.ssgovern.spring.gateways.GatewayRoutes;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Nodes;

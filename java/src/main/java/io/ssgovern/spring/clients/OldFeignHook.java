@@ -1,8 +1,7 @@
-package io.ssgovern.spring;
+package io.ssgovern.spring.clients;
 
 import feign.Capability;
 import feign.Client;
-import io.ssgovern.spring.clients.FeignRequests;
 import java.util.Collection;
 import java.util.Map;
 import org.springframework.cloud.client.ServiceInstance;

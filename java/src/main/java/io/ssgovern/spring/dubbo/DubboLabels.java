@@ -1,4 +1,4 @@
-package io.ssgovern.spring;
+package io.ssgovern.spring.dubbo;
 
 import java.util.Arrays;
 import java.util.HashSet;

@@ -1,4 +1,4 @@
-package io.ssgovern.spring;
+package io.ssgovern.spring.clients;
 
 import feign.Capability;
 import feign.Client;
@@ -8,8 +8,6 @@ import feign.Response;
 import feign.RetryableException;
 import feign.Retryer;
 import io.ssgovern.spring.calls.Attempts;
-import io.ssgovern.spring.clients.ApacheRetries;
-import io.ssgovern.spring.clients.BlockingAttempts;
 import io.ssgovern.spring.rules.Answer;
 import io.ssgovern.spring.rules.Rules;
 import java.net.URI;

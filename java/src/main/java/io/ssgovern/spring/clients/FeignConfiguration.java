@@ -1,8 +1,5 @@
-package io.ssgovern.spring;
+package io.ssgovern.spring.clients;
 
-import io.ssgovern.spring.clients.DefaultFeignFallbacks;
-import io.ssgovern.spring.clients.FeignExternalCalls;
-import io.ssgovern.spring.clients.FeignHook;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.settings.ConditionalOnFeature;
 import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
@@ -13,9 +10,9 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClas
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
 
-/** Adds Feign's hooks. It is in this package because two of them were released here. */
+/** Adds Feign's hooks. */
 @Configuration(proxyBeanMethods = false)
-class FeignConfiguration {
+public class FeignConfiguration {
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnClass(name = {Libraries.FEIGN, Libraries.OPEN_FEIGN})
   static class Capabilities {

@@ -1,6 +1,5 @@
-package io.ssgovern.spring;
+package io.ssgovern.spring.dubbo;
 
-import io.ssgovern.spring.dubbo.DubboHook;
 import org.apache.dubbo.common.extension.Activate;
 import org.apache.dubbo.rpc.Invocation;
 import org.apache.dubbo.rpc.Invoker;
