@@ -7,8 +7,7 @@ import java.lang.annotation.RetentionPolicy;
 import java.lang.annotation.Target;
 
 /**
- * Puts a bean's method under the switches, limits and breakers of a name. It needs {@code
- * ssgovern.mode=full}.
+ * Puts a bean's method under the switches, limits and breakers of a name.
  *
  * <pre>
  * &#64;Guarded(value = "mysql", fallback = "guest")

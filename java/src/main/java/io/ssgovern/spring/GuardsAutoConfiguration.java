@@ -5,8 +5,6 @@ import io.ssgovern.spring.messages.KafkaLanes;
 import io.ssgovern.spring.messages.RabbitLanes;
 import io.ssgovern.spring.messages.RocketLanes;
 import io.ssgovern.spring.methods.GuardedBeans;
-import io.ssgovern.spring.settings.ConditionalOnFeature;
-import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Settings;
 import org.springframework.aop.Advisor;
 import org.springframework.aop.config.AopConfigUtils;
@@ -20,13 +18,15 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnExpression;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
+import org.springframework.cloud.client.ConditionalOnDiscoveryEnabled;
 import org.springframework.cloud.client.circuitbreaker.CircuitBreakerFactory;
 import org.springframework.context.annotation.Bean;
+import org.springframework.context.annotation.Configuration;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.context.annotation.Role;
 import org.springframework.core.env.Environment;
 
-/** In the mode full, guards methods, runs Feign's fallbacks, and passes lanes through messages. */
+/** Guards methods, runs Feign's fallbacks, and passes lanes through messages. */
 @AutoConfiguration(
     beforeName = "org.springframework.cloud.openfeign.FeignAutoConfiguration",
     afterName = {
@@ -40,52 +40,49 @@ public class GuardsAutoConfiguration {
   @Bean
   @Lazy(false)
   GuardedBeans ssGovernGuardedBeans(ConfigurableListableBeanFactory beans, Environment settings) {
-    return new GuardedBeans(
-        beans, Settings.isFull(settings) && Settings.isOn(settings, "ssgovern.enabled"));
+    return new GuardedBeans(beans, Settings.isEnabled(settings));
   }
 
-  @Bean
-  @ConditionalOnFeature(Feature.FULL_MODE)
-  @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
-  static Advisor ssGovernGuardAdvisor(ListableBeanFactory beans) {
-    return GuardedBeans.advisor(beans);
-  }
+  @Configuration(proxyBeanMethods = false)
+  @ConditionalOnDiscoveryEnabled
+  static class WithDiscovery {
+    @Bean
+    @Role(BeanDefinition.ROLE_INFRASTRUCTURE)
+    static Advisor ssGovernGuardAdvisor(ListableBeanFactory beans) {
+      return GuardedBeans.advisor(beans);
+    }
 
-  /** Boot registers the creator of proxies too, unless spring.aop.auto is off. */
-  @Bean
-  @ConditionalOnFeature(Feature.FULL_MODE)
-  static BeanFactoryPostProcessor ssGovernProxies() {
-    return beans ->
-        AopConfigUtils.registerAutoProxyCreatorIfNecessary((BeanDefinitionRegistry) beans);
-  }
+    /** Boot registers the creator of proxies too, unless spring.aop.auto is off. */
+    @Bean
+    static BeanFactoryPostProcessor ssGovernProxies() {
+      return beans ->
+          AopConfigUtils.registerAutoProxyCreatorIfNecessary((BeanDefinitionRegistry) beans);
+    }
 
-  @Bean
-  @ConditionalOnFeature(Feature.FULL_MODE)
-  @ConditionalOnMissingBean(CircuitBreakerFactory.class)
-  @ConditionalOnExpression(
-      "${spring.cloud.openfeign.circuitbreaker.enabled:${feign.circuitbreaker.enabled:false}}")
-  FeignFallbacks ssGovernFeignFallbacks() {
-    return new FeignFallbacks();
-  }
+    @Bean
+    @ConditionalOnMissingBean(CircuitBreakerFactory.class)
+    @ConditionalOnExpression(
+        "${spring.cloud.openfeign.circuitbreaker.enabled:${feign.circuitbreaker.enabled:false}}")
+    FeignFallbacks ssGovernFeignFallbacks() {
+      return new FeignFallbacks();
+    }
 
-  @Bean
-  @ConditionalOnFeature(Feature.FULL_MODE)
-  @ConditionalOnClass(name = "org.springframework.kafka.core.KafkaTemplate")
-  static KafkaLanes ssGovernKafkaLanes(ListableBeanFactory beans, Environment environment) {
-    return new KafkaLanes(beans, environment);
-  }
+    @Bean
+    @ConditionalOnClass(name = "org.springframework.kafka.core.KafkaTemplate")
+    static KafkaLanes ssGovernKafkaLanes(ListableBeanFactory beans, Environment environment) {
+      return new KafkaLanes(beans, environment);
+    }
 
-  @Bean
-  @ConditionalOnFeature(Feature.FULL_MODE)
-  @ConditionalOnClass(name = "org.springframework.amqp.rabbit.core.RabbitTemplate")
-  static RabbitLanes ssGovernRabbitLanes(ListableBeanFactory beans, Environment environment) {
-    return new RabbitLanes(beans, environment);
-  }
+    @Bean
+    @ConditionalOnClass(name = "org.springframework.amqp.rabbit.core.RabbitTemplate")
+    static RabbitLanes ssGovernRabbitLanes(ListableBeanFactory beans, Environment environment) {
+      return new RabbitLanes(beans, environment);
+    }
 
-  @Bean
-  @ConditionalOnFeature(Feature.FULL_MODE)
-  @ConditionalOnClass(name = "org.apache.rocketmq.spring.core.RocketMQTemplate")
-  static RocketLanes ssGovernRocketLanes(ListableBeanFactory beans, Environment environment) {
-    return new RocketLanes(beans, environment);
+    @Bean
+    @ConditionalOnClass(name = "org.apache.rocketmq.spring.core.RocketMQTemplate")
+    static RocketLanes ssGovernRocketLanes(ListableBeanFactory beans, Environment environment) {
+      return new RocketLanes(beans, environment);
+    }
   }
 }

@@ -10,6 +10,7 @@ import io.ssgovern.spring.dubbo.DubboConfiguration;
 import io.ssgovern.spring.gateways.GatewayConfiguration;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.DiskCache;
+import io.ssgovern.spring.nodes.Features;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.nodes.PolledItems;
@@ -23,14 +24,13 @@ import io.ssgovern.spring.registry.Registrar;
 import io.ssgovern.spring.reporting.ReportingConfiguration;
 import io.ssgovern.spring.sentinel.SentinelConfiguration;
 import io.ssgovern.spring.servers.ServerConfiguration;
+import io.ssgovern.spring.settings.RemovedSettings;
 import io.ssgovern.spring.settings.Settings;
 import io.ssgovern.spring.settings.SpringDefaults;
-import io.ssgovern.spring.settings.StartupException;
 import io.ssgovern.spring.settings.StartupSettings;
 import io.ssgovern.spring.threads.AsyncLanes;
 import io.ssgovern.spring.threads.BreakerLanes;
 import io.ssgovern.spring.threads.ExecutorLanes;
-import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.List;
 import java.util.Set;
@@ -83,6 +83,7 @@ public class SsGovernAutoConfiguration {
   /** Bound here, because Boot 2 and 3 have no annotation for a constructor in common. */
   @Bean
   SsGovernProperties ssGovernProperties(Environment environment) {
+    RemovedSettings.check(environment);
     return Binder.get(environment).bindOrCreate("ssgovern", SsGovernProperties.class);
   }
 
@@ -113,17 +114,9 @@ public class SsGovernAutoConfiguration {
     String service = Settings.or(settings.service(), environment, "spring.application.name");
     String home = DiskCache.defaultRoot(environment);
     Set<String> servers = new TreeSet<>(new Servers(settings, environment).names);
+    // The last word keeps out the cache of a program that has followed fewer kinds of rules.
     List<Object> scope =
-        new ArrayList<>(Arrays.asList(servers, settings.namespace(), settings.group(), service));
-    if (Settings.isFull(environment)) {
-      if (!Settings.isOn(environment, Settings.TIMEOUTS_AND_RETRIES)) {
-        throw new StartupException(
-            "ssgovern.mode=full contradicts ssgovern.timeouts-and-retries=false",
-            "Remove that setting, or use the mode basic.");
-      }
-      // The nodes send other rules in this mode.
-      scope.add("full");
-    }
+        Arrays.asList(servers, settings.namespace(), settings.group(), service, Features.FULL);
     DiskCache cache =
         new DiskCache(settings.cacheDir() == null ? home : settings.cacheDir(), Json.write(scope));
     Target.Caller caller = new Target.Caller(service, Settings.labelsOf(settings, environment));

@@ -10,14 +10,6 @@ import org.springframework.boot.context.properties.bind.DefaultValue;
 /** The settings under {@code ssgovern}. */
 @ConfigurationProperties("ssgovern")
 public final class SsGovernProperties {
-  /** How much of its work the starter does. */
-  public enum Mode {
-    /** Discovery, lanes, routes and switches, and what other settings turn on. */
-    BASIC,
-    /** Everything, including limits and breakers. */
-    FULL
-  }
-
   /** Who answers an HTTP request that a rule without an answer has refused. */
   public enum Refusals {
     /** The starter, with a status and no body. */
@@ -86,9 +78,6 @@ public final class SsGovernProperties {
    */
   private final Boolean trustLane;
 
-  /** Whether call rules set the time-outs and retries of calls, instead of Spring's settings. */
-  private final boolean timeoutsAndRetries;
-
   /** A PEM file with the nodes' certificate authority, instead of an SSL bundle. */
   private final String tlsCa;
 
@@ -103,9 +92,6 @@ public final class SsGovernProperties {
 
   /** The nodes' port for Sentinel's heartbeats. */
   private final int sentinelPort;
-
-  /** With full, the starter also enforces limits and breakers, and turns its other parts on. */
-  private final Mode mode;
 
   /** With throw, the application's exception handlers answer refused requests. */
   private final Refusals refusals;
@@ -130,13 +116,11 @@ public final class SsGovernProperties {
       @DefaultValue("15s") Duration drainTimeout,
       @DefaultValue("1s") Duration drainPause,
       Boolean trustLane,
-      @DefaultValue("false") boolean timeoutsAndRetries,
       String tlsCa,
       String cacheDir,
-      @DefaultValue("false") boolean autoSetup,
+      @DefaultValue("true") boolean autoSetup,
       Integer nacosPort,
       @DefaultValue("8858") int sentinelPort,
-      @DefaultValue("basic") Mode mode,
       @DefaultValue("answer") Refusals refusals) {
     this.enabled = enabled;
     this.server = server;
@@ -157,13 +141,11 @@ public final class SsGovernProperties {
     this.drainTimeout = drainTimeout;
     this.drainPause = drainPause;
     this.trustLane = trustLane;
-    this.timeoutsAndRetries = timeoutsAndRetries;
     this.tlsCa = tlsCa;
     this.cacheDir = cacheDir;
     this.autoSetup = autoSetup;
     this.nacosPort = nacosPort;
     this.sentinelPort = sentinelPort;
-    this.mode = mode;
     this.refusals = refusals;
   }
 
@@ -238,14 +220,6 @@ public final class SsGovernProperties {
   /** Returns null unless it is set. */
   public Boolean trustLane() {
     return trustLane;
-  }
-
-  public boolean timeoutsAndRetries() {
-    return timeoutsAndRetries || mode == Mode.FULL;
-  }
-
-  public Mode mode() {
-    return mode;
   }
 
   public Refusals refusals() {

@@ -2,14 +2,12 @@ package io.ssgovern.spring;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
 
-import io.ssgovern.spring.reporting.ReportingConfiguration;
 import io.ssgovern.spring.settings.Libraries;
 import java.util.Arrays;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
-import org.springframework.boot.autoconfigure.condition.ConditionEvaluationReport;
 import org.springframework.boot.test.context.FilteredClassLoader;
 import org.springframework.boot.test.context.runner.ApplicationContextRunner;
 import org.springframework.boot.test.context.runner.ContextConsumer;
@@ -56,40 +54,20 @@ class ConditionsTest {
   }
 
   @Test
-  void theBasicModeOnlyAddsHeaders() {
+  void everyPresentLibraryGetsItsHooks() {
     plain.run(
         has(
-            "RestClientHook WebClientHook GatewayHook "
-                + (IS_SPRING_6 ? "FeignHook" : "OldFeignHook"),
-            "RestClientAttempts FeignAttempts GatewayAttempts Reporter KafkaLanes ServletHook"
-                + " WebFluxHook WebClientAttempts"));
-  }
-
-  @Test
-  void timeoutsAndRetriesNeedNoFullMode() {
-    plain
-        .withPropertyValues("ssgovern.timeouts-and-retries=true")
-        .run(
-            has(
-                "RestClientAttempts WebClientAttempts FeignAttempts GatewayAttempts",
-                "GatewayAnswers Reporter"));
-  }
-
-  @Test
-  void theFullModeAddsTheHooksOfEveryPresentLibrary() {
-    plain
-        .withPropertyValues("ssgovern.mode=full")
-        .run(
-            has(
-                "FeignAttempts FeignExternalCalls GatewayAnswers Reporter KafkaLanes RabbitLanes "
-                    + (IS_SPRING_6 ? "ObservedExternalCalls" : "RestTemplateExternalCalls"),
-                "DubboHook SentinelHandover MvcGatewayHook"));
+            "FeignAttempts FeignExternalCalls GatewayAnswers Reporter KafkaLanes RabbitLanes "
+                + "RestClientHook WebClientHook GatewayHook RestClientAttempts "
+                + "WebClientAttempts GatewayAttempts "
+                + (IS_SPRING_6 ? "FeignHook " : "OldFeignHook ")
+                + (IS_SPRING_6 ? "ObservedExternalCalls" : "RestTemplateExternalCalls"),
+            "DubboHook SentinelHandover MvcGatewayHook ServletHook WebFluxHook"));
   }
 
   @Test
   void absentLibrariesGetNoHooks() {
     plain
-        .withPropertyValues("ssgovern.mode=full")
         .withClassLoader(
             new FilteredClassLoader(
                 "feign", "org.springframework.cloud.gateway", "org.springframework.web.reactive"))
@@ -111,25 +89,14 @@ class ConditionsTest {
   @Test
   void disabledStartersHaveNoBeans() {
     plain
-        .withPropertyValues("ssgovern.enabled=false", "ssgovern.mode=full")
+        .withPropertyValues("ssgovern.enabled=false")
         .run(has("", "Follower RestClientHook Reporter KafkaLanes"));
   }
 
   @Test
-  void theConditionReportNamesTheMissingSetting() {
-    plain.run(
-        context -> {
-          ConditionEvaluationReport report =
-              ConditionEvaluationReport.get(context.getBeanFactory());
-          assertEquals(
-              "it needs ssgovern.mode=full",
-              report
-                  .getConditionAndOutcomesBySource()
-                  .get(ReportingConfiguration.class.getName())
-                  .iterator()
-                  .next()
-                  .getOutcome()
-                  .getMessage());
-        });
+  void withoutDiscoveryNoRuleActs() {
+    plain
+        .withPropertyValues("spring.cloud.discovery.enabled=false")
+        .run(has("GuardedBeans", "Follower GuardAdvisor Reporter KafkaLanes"));
   }
 }

@@ -43,6 +43,7 @@ public abstract class Fixture {
     all.put("ssgovern.server", "127.0.0.1:" + node.port());
     all.put("ssgovern.cache-dir", cache.toString());
     all.put("ssgovern.drain-pause", "0s");
+    all.put("ssgovern.report.enabled", false);
     all.put("spring.application.name", "web");
     all.put("loadbalancer.client.name", "orders");
     all.putAll(Json.object(properties));

@@ -1,5 +1,6 @@
 package io.ssgovern.spring;
 
+import static org.assertj.core.api.Assertions.assertThat;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
@@ -10,6 +11,7 @@ import io.ssgovern.spring.calls.Target;
 import io.ssgovern.spring.clients.Statuses;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.settings.SettingWarnings;
 import io.ssgovern.spring.startup.StartupFailureAnalyzer;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -17,6 +19,8 @@ import java.util.List;
 import org.junit.jupiter.api.AfterEach;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.Timeout;
+import org.junit.jupiter.params.ParameterizedTest;
+import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.diagnostics.FailureAnalysis;
 import org.springframework.boot.test.context.runner.ReactiveWebApplicationContextRunner;
@@ -41,7 +45,7 @@ import reactor.core.publisher.Mono;
 @Timeout(120)
 class HooksTest {
   private final FakeNode node = new FakeNode(1, "127.0.0.1", 0);
-  private final ReactiveWebApplicationContextRunner basic =
+  private final ReactiveWebApplicationContextRunner application =
       new ReactiveWebApplicationContextRunner()
           .withConfiguration(AutoConfigurations.of(SsGovernAutoConfiguration.class))
           .withPropertyValues(
@@ -49,8 +53,6 @@ class HooksTest {
               "ssgovern.cache-dir=",
               "ssgovern.report.enabled=false",
               "spring.application.name=web");
-  private final ReactiveWebApplicationContextRunner full =
-      basic.withPropertyValues("ssgovern.mode=full");
 
   @AfterEach
   void stop() {
@@ -69,14 +71,14 @@ class HooksTest {
 
   @Test
   void theServersHookRefusesWhatExceedsItsLimit() {
-    full.run(
+    application.run(
         context -> {
           Object answer = Json.object("status", 429, "headers", Json.object(), "body", "");
           Object rate = Json.object("calls", 1, "burst", 1, "per_s", 86_400);
           Object limit =
               Json.object(
                   "id", "web.limit#1", "at", "callee", "rate", rate, "wait_s", 0, "answer", answer);
-          Object rules = Json.object("full", true, "limits", Collections.singletonList(limit));
+          Object rules = Json.object("limits", Collections.singletonList(limit));
           Object own =
               Json.object("service", "web", "own", true, "tag", "scripted", "rules", rules);
           node.script.add(Json.object("services", Collections.singletonList(own)));
@@ -114,7 +116,7 @@ class HooksTest {
                 () ->
                     lanes.addAll(
                         Balancer.valuesOf(sent.getRequest().getHeaders(), "service-lane")));
-    basic.run(
+    application.run(
         context ->
             context
                 .getBean("ssGovernGatewayHook", GlobalFilter.class)
@@ -132,7 +134,7 @@ class HooksTest {
 
   @Test
   void routeWhoseBalancerWasDeletedFails() {
-    full.run(
+    application.run(
         context -> {
           route(context, "no://op", sent -> Mono.empty());
           route(context, "grayLb://orders", sent -> sent.getResponse().setComplete());
@@ -149,7 +151,7 @@ class HooksTest {
 
   @Test
   void routesWithTheirOwnBalancerAreReported() {
-    full.run(
+    application.run(
         context -> {
           for (String uri : new String[] {"http://fixed", "grayLb://orders"}) {
             route(
@@ -162,14 +164,28 @@ class HooksTest {
         });
   }
 
-  @Test
-  void contradictorySettingsAreExplainedWithAnAction() {
-    full.withPropertyValues("ssgovern.timeouts-and-retries=false")
+  @ParameterizedTest
+  @ValueSource(strings = {"mode=basic", "mode=ful", "timeouts-and-retries=false"})
+  void settingThatWouldIgnoreRulesStopsTheStartWithTheUpgradeStep(String setting) {
+    application
+        .withPropertyValues("ssgovern." + setting)
         .run(
             context -> {
               FailureAnalysis analysis =
                   new StartupFailureAnalyzer().analyze(context.getStartupFailure());
-              assertEquals("Remove that setting, or use the mode basic.", analysis.getAction());
+              assertThat(analysis.getDescription()).contains("ssgovern." + setting);
+              assertThat(analysis.getAction()).contains("ss-govern doctor", "remove this setting");
+            });
+  }
+
+  @Test
+  void settingsThatAskForEveryRuleAreAcceptedWithoutWarning() {
+    application
+        .withPropertyValues("ssgovern.mode=FULL", "ssgovern.timeouts-and-retries=true")
+        .run(
+            context -> {
+              assertThat(context).hasNotFailed();
+              assertThat(SettingWarnings.warnings(context.getEnvironment())).isEmpty();
             });
   }
 }

@@ -2,8 +2,6 @@ package io.ssgovern.spring.actuator;
 
 import io.ssgovern.spring.config.ItemFollower;
 import io.ssgovern.spring.nodes.Follower;
-import io.ssgovern.spring.settings.ConditionalOnFeature;
-import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.actuate.autoconfigure.endpoint.condition.ConditionalOnAvailableEndpoint;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
@@ -32,7 +30,6 @@ public class ActuatorAutoConfiguration {
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnClass(name = "io.micrometer.core.instrument.binder.MeterBinder")
   @ConditionalOnBean(Follower.class)
-  @ConditionalOnFeature(Feature.FULL_MODE)
   static class WithMicrometer {
     @Bean
     RuleMeters ssGovernRuleMeters(Follower follower) {

@@ -10,15 +10,12 @@ import io.ssgovern.spring.nodes.Subscription;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.rules.Rules;
-import io.ssgovern.spring.settings.Libraries;
 import io.ssgovern.spring.threads.CallContextHolder;
 import io.ssgovern.spring.threads.Waits;
 import java.util.ArrayList;
 import java.util.Collections;
 import java.util.List;
 import java.util.Set;
-import java.util.TreeSet;
-import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Function;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
@@ -42,7 +39,6 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Primary;
 import org.springframework.core.env.Environment;
 import org.springframework.http.HttpHeaders;
-import org.springframework.util.ClassUtils;
 import reactor.core.publisher.Mono;
 
 /** Chooses the instance for each call of one service, whichever client makes the call. */
@@ -52,7 +48,6 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
   public static final ThreadLocal<Attempts> ATTEMPTS = new ThreadLocal<>();
 
   private static final Log LOG = LogFactory.getLog(Balancer.class);
-  private static final boolean HAS_SENTINEL = ClassUtils.isPresent(Libraries.SENTINEL, null);
   private static final long WARNING_PAUSE_MS = 10_000;
 
   private final String service;
@@ -63,7 +58,6 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
   private final Ejections ejections;
   private final ObjectProvider<ServiceInstanceListSupplier> springs;
   private final Fallbacks fallbacks;
-  private final Set<String> clients = ConcurrentHashMap.newKeySet();
   private volatile View view;
   private volatile boolean isStatic;
   private volatile long warnedMs;
@@ -194,16 +188,17 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
     String client = forGateway == null ? "LoadBalancerClient" : "Gateway-WebMVC";
     features.addLack("timeouts", client);
     features.addLack("retries", client);
-    if (features.isFull && forGateway == null) {
+    if (forGateway == null) {
       features.addBypass(client, service);
+      return null;
     }
-    return features.isFull && forGateway != null ? forGateway.begin(service) : null;
+    return forGateway.begin(service);
   }
 
   private Endpoint chooseNext(Attempts attempts, Target target) {
     Target.Instance next = attempts.choose(target);
     if (next != null) {
-      return new Endpoint(service, next, attempts.headers(), this::noteClient);
+      return Endpoint.chosen(service, next, attempts.headers());
     }
     Refusal refusal = attempts.refusal();
     // A gateway's exception handlers may want to answer.
@@ -213,13 +208,6 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
       return refuse(refusal);
     }
     throw new RefusedException(refusal.describe(service));
-  }
-
-  /** Sentinel guards each kind of client separately, and cannot show that it has all of them. */
-  private void noteClient(String client) {
-    if (HAS_SENTINEL && !follower.features.isFull && clients.add(client) && clients.size() > 1) {
-      follower.features.addBypass(String.join("+", new TreeSet<>(clients)), service);
-    }
   }
 
   /** A retry of Spring's own goes to another instance. */
@@ -236,7 +224,7 @@ public final class Balancer implements ReactorServiceInstanceLoadBalancer {
     }
     Target.Instance chosen =
         Rules.byWeight(allowed, each -> each.weight, Target.RANDOM.getAsDouble());
-    return new Endpoint(service, chosen, decision.headers, this::noteClient);
+    return Endpoint.chosen(service, chosen, decision.headers);
   }
 
   /**

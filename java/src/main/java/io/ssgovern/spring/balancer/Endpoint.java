@@ -5,7 +5,6 @@ import io.ssgovern.spring.calls.Target;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.Map;
-import java.util.function.Consumer;
 import org.springframework.cloud.client.DefaultServiceInstance;
 import org.springframework.cloud.client.ServiceInstance;
 import org.springframework.cloud.client.loadbalancer.RequestData;
@@ -17,7 +16,7 @@ public final class Endpoint extends DefaultServiceInstance {
     public static final String ATTRIBUTE = Chosen.class.getName();
     public volatile Endpoint endpoint;
 
-    /** The gateway's latest call for this request. Null unless the mode is full. */
+    /** The gateway's latest call for this request. Null before the balancer's first choice. */
     public volatile Attempts attempts;
 
     private final String ip;
@@ -49,21 +48,16 @@ public final class Endpoint extends DefaultServiceInstance {
     }
   }
 
-  private static final Consumer<String> UNCHOSEN = client -> {};
-
   private final Map<String, String> headers;
-  private final Consumer<String> onClient;
+  private final boolean isChosen;
 
   /** The clients' hooks add these headers to the call. */
   public Endpoint(String service, Target.Instance instance, Map<String, String> headers) {
-    this(service, instance, headers, UNCHOSEN);
+    this(service, instance, headers, !headers.isEmpty());
   }
 
-  Endpoint(
-      String service,
-      Target.Instance instance,
-      Map<String, String> headers,
-      Consumer<String> onClient) {
+  private Endpoint(
+      String service, Target.Instance instance, Map<String, String> headers, boolean isChosen) {
     super(
         instance.id,
         service,
@@ -72,12 +66,16 @@ public final class Endpoint extends DefaultServiceInstance {
         "true".equals(instance.labels.get("secure")),
         instance.labels);
     this.headers = headers;
-    this.onClient = onClient;
+    this.isChosen = isChosen;
+  }
+
+  static Endpoint chosen(String service, Target.Instance instance, Map<String, String> headers) {
+    return new Endpoint(service, instance, headers, true);
   }
 
   /** Whether the balancer has chosen it for a call, or a switch has. */
   public boolean isChosen() {
-    return onClient != UNCHOSEN || !headers.isEmpty();
+    return isChosen;
   }
 
   /** The answers of switches have no TLS. Null keeps the scheme of the call. */
@@ -100,13 +98,9 @@ public final class Endpoint extends DefaultServiceInstance {
         address(other.getHost(), port), other.getHost(), port, 1, true, zone, labels);
   }
 
-  /** Returns the headers that a kind of client must add to its call of this instance. */
-  public static Map<String, String> headersOf(ServiceInstance instance, String client) {
-    if (!(instance instanceof Endpoint)) {
-      return Collections.emptyMap();
-    }
-    ((Endpoint) instance).onClient.accept(client);
-    return ((Endpoint) instance).headers;
+  /** Returns the headers that a client must add to its call of this instance. */
+  public static Map<String, String> headersOf(ServiceInstance instance) {
+    return instance instanceof Endpoint ? ((Endpoint) instance).headers : Collections.emptyMap();
   }
 
   public static String address(String host, int port) {

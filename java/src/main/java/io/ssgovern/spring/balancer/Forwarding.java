@@ -29,7 +29,7 @@ public final class Forwarding {
                 REPLACED.contains(name.toLowerCase(Locale.ROOT))
                     ? Collections.emptyList()
                     : values);
-    Endpoint.headersOf(chosen, "Gateway").forEach(headers::set);
+    Endpoint.headersOf(chosen).forEach(headers::set);
     return headers;
   }
 

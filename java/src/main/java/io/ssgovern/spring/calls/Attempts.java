@@ -211,7 +211,7 @@ public final class Attempts {
       }
     }
     Pool pool = candidates(nowS);
-    if (number > 0 && nowS >= guarded.deadlineS && isFull()) {
+    if (number > 0 && nowS >= guarded.deadlineS) {
       refusal = new Refusal("deadline", "");
     } else if (pool.refusal != null) {
       refusal =
@@ -256,7 +256,7 @@ public final class Attempts {
 
   /** Whether the call has ended in a failure that rules cover, which Spring must not retry. */
   public synchronized boolean hasFailed() {
-    return hasFailed || refusal != null && isFull();
+    return hasFailed || refusal != null;
   }
 
   /**
@@ -292,7 +292,7 @@ public final class Attempts {
     isEnded = true;
     if (guarded == null) {
       return;
-    } else if (sentTo != null && isFull()) {
+    } else if (sentTo != null) {
       // Callers bound their calls themselves, as Resilience4j's TimeLimiter does.
       double usualS = callee.usualS;
       if (runtime.nowS() - attemptS
@@ -308,10 +308,6 @@ public final class Attempts {
     } else {
       guarded.end(status, error, isMarked);
     }
-  }
-
-  private boolean isFull() {
-    return decision.target.rules.isFull;
   }
 
   /** Returns an ejected instance that is due for a probe, and keeps its permit; or null. */
@@ -494,7 +490,6 @@ public final class Attempts {
           && wanted.instances.stream().anyMatch(each -> ejected.contains(each.id))) {
         return new Pool(open);
       }
-      pool = isFull() ? pool : wanted;
     }
     if (pool.refusal != null || !callee.hasResting(nowS)) {
       return pool;

@@ -272,7 +272,7 @@ public final class Guard {
     List<BreakerRule> own = new ArrayList<>(rules.breakers);
     own.removeIf(each -> !applies(each.id));
     if (place == Place.OUTGOING) {
-      own.add(rules.isFull ? BreakerRule.DEFAULT_EJECTION : BreakerRule.BASIC_EJECTION);
+      own.add(BreakerRule.DEFAULT_EJECTION);
     }
     Map<List<Object>, BreakerGroup> kept = new HashMap<>();
     for (BreakerRule rule : own) {

@@ -1,7 +1,5 @@
 package io.ssgovern.spring.clients;
 
-import io.ssgovern.spring.settings.ConditionalOnFeature;
-import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Libraries;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.config.ConfigurableListableBeanFactory;
@@ -9,7 +7,6 @@ import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
-import org.springframework.core.env.Environment;
 
 /** Adds the hooks of Spring's HTTP clients. */
 @Configuration(proxyBeanMethods = false)
@@ -23,9 +20,8 @@ public class ClientConfiguration {
     }
 
     @Bean
-    @ConditionalOnFeature(Feature.TIMEOUTS_AND_RETRIES)
-    static RestClientAttempts ssGovernRestClientAttempts(Environment environment) {
-      return new RestClientAttempts(environment);
+    static RestClientAttempts ssGovernRestClientAttempts() {
+      return new RestClientAttempts();
     }
   }
 
@@ -33,7 +29,6 @@ public class ClientConfiguration {
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnClass(name = Libraries.REST_TEMPLATE)
   @ConditionalOnMissingClass(Libraries.SPRING_6)
-  @ConditionalOnFeature(Feature.FULL_MODE)
   static class BlockingOnSpring5 {
     @Bean
     RestTemplateExternalCalls ssGovernRestTemplateExternalCalls(
@@ -51,13 +46,11 @@ public class ClientConfiguration {
     }
 
     @Bean
-    @ConditionalOnFeature(Feature.TIMEOUTS_AND_RETRIES)
     static WebClientAttempts ssGovernWebClientAttempts() {
       return new WebClientAttempts();
     }
 
     @Bean
-    @ConditionalOnFeature(Feature.FULL_MODE)
     @ConditionalOnMissingClass(Libraries.SPRING_6)
     static WebClientExternalCalls ssGovernWebClientExternalCalls(BeanFactory beans) {
       return new WebClientExternalCalls(beans);
@@ -66,7 +59,6 @@ public class ClientConfiguration {
 
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnClass(name = {Libraries.REST_TEMPLATE, Libraries.SPRING_6})
-  @ConditionalOnFeature(Feature.FULL_MODE)
   static class Observed {
     @Bean
     static ObservedExternalCalls ssGovernObservedExternalCalls(

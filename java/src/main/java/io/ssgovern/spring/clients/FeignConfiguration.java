@@ -1,8 +1,6 @@
 package io.ssgovern.spring.clients;
 
 import io.ssgovern.spring.nodes.Follower;
-import io.ssgovern.spring.settings.ConditionalOnFeature;
-import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Libraries;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
@@ -17,7 +15,6 @@ public class FeignConfiguration {
   @ConditionalOnClass(name = {Libraries.FEIGN, Libraries.OPEN_FEIGN})
   static class Capabilities {
     @Bean
-    @ConditionalOnFeature(Feature.TIMEOUTS_AND_RETRIES)
     FeignAttempts ssGovernFeignAttempts() {
       return new FeignAttempts();
     }
@@ -28,7 +25,6 @@ public class FeignConfiguration {
     }
 
     @Bean
-    @ConditionalOnFeature(Feature.FULL_MODE)
     FeignExternalCalls ssGovernFeignExternalCalls(Follower follower) {
       return new FeignExternalCalls(follower);
     }

@@ -18,7 +18,7 @@ final class FeignRequests {
   }
 
   static void addHeaders(ServiceInstance chosen, Map<String, Collection<String>> headers) {
-    Endpoint.headersOf(chosen, "Feign")
+    Endpoint.headersOf(chosen)
         .forEach((name, value) -> headers.put(name, Collections.singletonList(value)));
   }
 

@@ -3,7 +3,6 @@ package io.ssgovern.spring.clients;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.internals.LibraryInternals;
 import io.ssgovern.spring.rules.Answer;
-import io.ssgovern.spring.settings.Settings;
 import java.io.ByteArrayInputStream;
 import java.io.IOException;
 import java.io.InputStream;
@@ -12,7 +11,6 @@ import java.lang.reflect.Proxy;
 import java.util.function.ToIntFunction;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.cloud.client.loadbalancer.LoadBalancerInterceptor;
-import org.springframework.core.env.Environment;
 import org.springframework.http.HttpHeaders;
 import org.springframework.http.HttpRequest;
 import org.springframework.http.client.ClientHttpRequestExecution;
@@ -23,11 +21,7 @@ import org.springframework.util.ClassUtils;
 final class RestClientAttempts implements BeanPostProcessor {
   private static final String CLIENT = "RestTemplate/RestClient";
 
-  private final boolean setsTimeouts;
-
-  RestClientAttempts(Environment environment) {
-    setsTimeouts = Settings.isFull(environment) && LibraryInternals.REQUEST_FACTORIES.check();
-  }
+  private final boolean setsTimeouts = LibraryInternals.REQUEST_FACTORIES.check();
 
   /** Leaves an application's subclass alone, because it may be injected by its own type. */
   @Override

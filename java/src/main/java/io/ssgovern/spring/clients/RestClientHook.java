@@ -9,7 +9,7 @@ import org.springframework.http.HttpRequest;
 final class RestClientHook implements LoadBalancerRequestTransformer {
   @Override
   public HttpRequest transformRequest(HttpRequest request, ServiceInstance instance) {
-    Endpoint.headersOf(instance, "RestTemplate").forEach(request.getHeaders()::set);
+    Endpoint.headersOf(instance).forEach(request.getHeaders()::set);
     return request;
   }
 }

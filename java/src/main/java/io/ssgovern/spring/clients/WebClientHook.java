@@ -10,7 +10,7 @@ import org.springframework.web.reactive.function.client.ClientRequest;
 final class WebClientHook implements LoadBalancerClientRequestTransformer {
   @Override
   public ClientRequest transformRequest(ClientRequest request, ServiceInstance instance) {
-    Map<String, String> added = Endpoint.headersOf(instance, "WebClient");
+    Map<String, String> added = Endpoint.headersOf(instance);
     return ClientRequest.from(request).headers(headers -> added.forEach(headers::set)).build();
   }
 }

@@ -135,9 +135,7 @@ public final class DubboHook extends ServerHook
         call,
         Membership.HEADER,
         service == null ? "" : follower.own.now().membership.keyOf(service));
-    if (!follower.features.isFull
-        || Facts.present(service) == null
-        || DubboCalls.isBuiltIn(provider)) {
+    if (Facts.present(service) == null || DubboCalls.isBuiltIn(provider)) {
       return provider.invoke(call);
     }
     if (call.getAttributes().remove(HAS_OUR_TRACE) != null) {

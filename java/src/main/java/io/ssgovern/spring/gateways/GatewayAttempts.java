@@ -51,13 +51,11 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
 
   private final Follower follower;
   private final RefusalHandlers handlers;
-  private final boolean isFull;
 
   GatewayAttempts(Follower follower, RefusalHandlers handlers) {
     this.handlers = handlers;
     this.follower = follower;
-    isFull = follower.features.isFull;
-    follower.features.addIfFull("spring-gateway");
+    follower.features.add("spring-gateway");
   }
 
   @Override
@@ -71,15 +69,13 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
     URI url = exchange.getAttribute(URL);
     Object prefix = attributes.get(ServerWebExchangeUtils.GATEWAY_SCHEME_PREFIX_ATTR);
     if (url == null || !"lb".equals(url.getScheme()) && !"lb".equals(prefix)) {
-      return isFull && url != null && String.valueOf(url.getScheme()).startsWith("http")
+      return url != null && String.valueOf(url.getScheme()).startsWith("http")
           ? counted(exchange, chain, url)
           : chain.filter(exchange);
     }
-    Attempts call = new Attempts(url.getHost(), null);
-    if (isFull) {
-      InetSocketAddress user = exchange.getRequest().getRemoteAddress();
-      call.ofGateway(user == null ? "" : user.getHostString());
-    }
+    InetSocketAddress user = exchange.getRequest().getRemoteAddress();
+    Attempts call =
+        new Attempts(url.getHost(), null).ofGateway(user == null ? "" : user.getHostString());
     if (url.getScheme().startsWith("ws")
         || "websocket".equalsIgnoreCase(exchange.getRequest().getHeaders().getUpgrade())) {
       // The filters of a WebSocket last as long as its session, so only its start is a call.
@@ -144,7 +140,7 @@ final class GatewayAttempts implements GlobalFilter, Ordered {
     }
     // A CircuitBreaker filter counts every error, and is often shared by all routes. So the errors
     // of one service's open breaker would stop the healthy services too.
-    if (!why.hasSubstitute() && (!isFull || "deadline".equals(why.kind))) {
+    if (!why.hasSubstitute() && "deadline".equals(why.kind)) {
       throw new ResponseStatusException(answer.status, why.describe(call.service), null);
     }
     response.setRawStatusCode(answer.status);

@@ -2,8 +2,6 @@ package io.ssgovern.spring.gateways;
 
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.servers.RefusalHandlers;
-import io.ssgovern.spring.settings.ConditionalOnFeature;
-import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Libraries;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.context.annotation.Bean;
@@ -21,13 +19,11 @@ public class GatewayConfiguration {
     }
 
     @Bean
-    @ConditionalOnFeature(Feature.TIMEOUTS_AND_RETRIES)
     GatewayAttempts ssGovernGatewayAttempts(Follower follower, RefusalHandlers handlers) {
       return new GatewayAttempts(follower, handlers);
     }
 
     @Bean
-    @ConditionalOnFeature(Feature.FULL_MODE)
     GatewayAnswers ssGovernGatewayAnswers() {
       return new GatewayAnswers();
     }
@@ -42,7 +38,6 @@ public class GatewayConfiguration {
     }
 
     @Bean
-    @ConditionalOnFeature(Feature.FULL_MODE)
     MvcGatewayCalls ssGovernMvcGatewayCalls(Follower follower, RefusalHandlers handlers) {
       return new MvcGatewayCalls(follower, handlers);
     }

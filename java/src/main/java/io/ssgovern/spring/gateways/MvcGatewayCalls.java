@@ -32,7 +32,7 @@ final class MvcGatewayCalls
 
   MvcGatewayCalls(Follower follower, RefusalHandlers handlers) {
     this.handlers = handlers;
-    follower.features.addIfFull("spring-gateway");
+    follower.features.add("spring-gateway");
   }
 
   /** Ahead of the application's exception handlers, because an answer is no error. */

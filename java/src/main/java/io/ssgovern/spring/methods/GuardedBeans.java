@@ -58,7 +58,7 @@ public final class GuardedBeans implements SmartInitializingSingleton {
 
   private void adopt(String bean, GuardedMethod method) {
     if (!isOn) {
-      LOG.warn(method + " has no effect: it needs ssgovern.mode=full, with discovery enabled");
+      LOG.warn(method + " has no effect: it needs spring.cloud.discovery.enabled=true");
       return;
     }
     Object made = beans.getSingleton(bean);

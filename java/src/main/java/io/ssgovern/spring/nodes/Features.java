@@ -1,7 +1,5 @@
 package io.ssgovern.spring.nodes;
 
-import io.ssgovern.spring.SsGovernProperties;
-import io.ssgovern.spring.settings.Settings;
 import java.util.Collections;
 import java.util.Set;
 import java.util.TreeSet;
@@ -14,6 +12,9 @@ import org.apache.commons.logging.LogFactory;
  * {@code sdk/rules/enforcers/reports.py} reads these words.
  */
 public final class Features {
+  /** Asks the nodes for every kind of rule, including limits and breakers. */
+  public static final String FULL = "full";
+
   private static final Log LOG = LogFactory.getLog(Features.class);
 
   /** The nodes accept only a short list, so further names of one kind are reported as {@code *}. */
@@ -21,26 +22,14 @@ public final class Features {
 
   private static final int NAME_CHARS_MAX = 64;
 
-  public final boolean isFull;
-
-  private final boolean obeysAttempts;
   private final Runnable onChange;
   private final Set<String> words = ConcurrentHashMap.newKeySet();
   private final Set<String> noted = ConcurrentHashMap.newKeySet();
 
-  Features(SsGovernProperties settings, Runnable onChange) {
+  Features(Runnable onChange) {
     this.onChange = onChange;
-    isFull = settings.mode() == SsGovernProperties.Mode.FULL;
-    obeysAttempts = settings.timeoutsAndRetries();
-    Collections.addAll(words, "lane", "switch", "route", "call");
-    if (obeysAttempts) {
-      Collections.addAll(words, "timeouts", "retries", "marked");
-    } else {
-      words.add("off:" + Settings.TIMEOUTS_AND_RETRIES);
-    }
-    if (isFull) {
-      words.add("full");
-    }
+    Collections.addAll(
+        words, "lane", "switch", "route", "call", "timeouts", "retries", "marked", FULL);
   }
 
   /** Reports that this process has a feature. */
@@ -50,17 +39,10 @@ public final class Features {
     }
   }
 
-  /** Reports a feature that only the mode full has. */
-  public void addIfFull(String feature) {
-    if (isFull) {
-      add(feature);
-    }
-  }
-
   /** Reports that a client which makes calls cannot obey timeouts or retries. */
   public void addLack(String feature, String client) {
     String word = "no-" + feature + ":" + client;
-    if (obeysAttempts && noted.add(word)) {
+    if (noted.add(word)) {
       LOG.warn("the " + feature + " of call rules do not apply to calls through " + client);
       add(word);
     }
@@ -68,7 +50,7 @@ public final class Features {
 
   /** Reports that the calls of a client may pass beside the limits and breakers of a service. */
   public void addBypass(String client, String service) {
-    if (addNamed("beside:", client + ":", service) && isFull) {
+    if (addNamed("beside:", client + ":", service)) {
       LOG.warn("limits and breakers do not apply to calls of " + service + " through " + client);
     }
   }

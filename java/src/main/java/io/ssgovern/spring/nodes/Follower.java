@@ -69,7 +69,6 @@ public final class Follower implements AutoCloseable {
   private final ScheduledExecutorService timer = Daemons.timer("ssgovern-timer");
   private final List<Consumer<Target>> listeners = new CopyOnWriteArrayList<>();
   private volatile String obstacle = "no node has answered its poll yet";
-  private boolean hasWarnedOfOldNode;
 
   /** Starts to poll, at first only for the caller's own service. {@code items} may be null. */
   public Follower(
@@ -80,7 +79,7 @@ public final class Follower implements AutoCloseable {
       PolledItems items) {
     poll = new ProcessPoll(this, nodes, settings, items);
     lease = poll.lease;
-    features = new Features(settings, poll::restart);
+    features = new Features(poll::restart);
     String version = caller.labels.getOrDefault("version", "");
     recorder = new Recorder(RealRuntime.INSTANCE, RealRuntime::wallUs, caller.name, version);
     this.caller = caller;
@@ -339,12 +338,6 @@ public final class Follower implements AutoCloseable {
       }
       each.listed = service;
       cache.write(key, service);
-      if (features.isFull && !each.target.rules.isFull && !hasWarnedOfOldNode) {
-        hasWarnedOfOldNode = true;
-        LOG.error(
-            "a node is too old for ssgovern.mode=full, and sends no limits and breakers: upgrade"
-                + " it");
-      }
       String fault = String.join("; ", each.target.rules.faults);
       fault = fault.substring(0, Math.min(fault.length(), FAULT_CHARS_MAX));
       if (!fault.isEmpty() && !fault.equals(each.fault)) {

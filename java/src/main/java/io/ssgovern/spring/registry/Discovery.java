@@ -36,7 +36,7 @@ public final class Discovery implements DiscoveryClient {
   @Override
   public List<ServiceInstance> getInstances(String service) {
     List<ServiceInstance> found = available(service);
-    if (follower.features.isFull && !found.isEmpty() && !service.equals(follower.caller.name)) {
+    if (!found.isEmpty() && !service.equals(follower.caller.name)) {
       follower.features.addBypass("DiscoveryClient", service);
     }
     return found;

@@ -1,7 +1,6 @@
 package io.ssgovern.spring.registry;
 
 import io.ssgovern.spring.SsGovernProperties;
-import io.ssgovern.spring.SsGovernProperties.Mode;
 import io.ssgovern.spring.balancer.Endpoint;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
@@ -130,7 +129,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       start(context.getEnvironment());
     } else if (event instanceof ContextClosedEvent && event.getSource() == context) {
       stop();
-    } else if (event instanceof AvailabilityChangeEvent && settings.mode() == Mode.FULL) {
+    } else if (event instanceof AvailabilityChangeEvent) {
       follow(((AvailabilityChangeEvent<?>) event).getState());
     }
   }
@@ -333,7 +332,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       TracingAgent.markProcess(instance.getInstanceId(), false);
     }
     registeredId = instance.getInstanceId();
-    follower.features.addIfFull("serves:" + instance.findHost() + ":" + instance.getPort());
+    follower.features.add("serves:" + instance.findHost() + ":" + instance.getPort());
     path = instances + Facts.quote(registeredId, "");
     // If the response is lost, the nodes may have either status.
     sentStatus = null;

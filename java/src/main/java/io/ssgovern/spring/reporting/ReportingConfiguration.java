@@ -4,8 +4,6 @@ import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.nodes.Nodes;
 import io.ssgovern.spring.registry.Registrar;
-import io.ssgovern.spring.settings.ConditionalOnFeature;
-import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
@@ -13,7 +11,6 @@ import org.springframework.context.annotation.Lazy;
 
 /** Reports calls, traces, logs and samples to the collectors. */
 @Configuration(proxyBeanMethods = false)
-@ConditionalOnFeature(Feature.FULL_MODE)
 public class ReportingConfiguration {
   @Bean
   @Lazy(false)

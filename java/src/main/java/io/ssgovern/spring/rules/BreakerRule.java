@@ -10,15 +10,13 @@ import java.util.function.Predicate;
 public final class BreakerRule {
   private static final String EJECTION =
       "{'id':'default#ejection','level':'instance','status':['5xx'],"
-          + "'errors':['connect','timeout','reset'],'in_a_row':5,'ratio':%s,'of_at_least':20,"
+          + "'errors':['connect','timeout','reset'],'in_a_row':5,'ratio':0.5,'of_at_least':20,"
           + "'within_s':10,'open_for_s':5,'longest_s':60,'probe_calls':1,'probe_every_s':2,"
           + "'never_more_than':0.5}";
 
   /** The SDK's breaker for calls that match no rule of the level instance. */
-  public static final BreakerRule DEFAULT_EJECTION = ejection("0.5");
-
-  /** The same without its ratio, for an application that has not chosen the mode full. */
-  public static final BreakerRule BASIC_EJECTION = ejection("null");
+  public static final BreakerRule DEFAULT_EJECTION =
+      new BreakerRule(Json.parse(EJECTION.replace('\'', '"')));
 
   public final String id;
   public final Predicate<Facts> match;
@@ -82,9 +80,5 @@ public final class BreakerRule {
     return error == null
         ? statuses.get(status) || isMarked && countsMarked
         : errors.contains("refused".equals(error) ? "connect" : error);
-  }
-
-  private static BreakerRule ejection(String ratio) {
-    return new BreakerRule(Json.parse(String.format(EJECTION, ratio).replace('\'', '"')));
   }
 }

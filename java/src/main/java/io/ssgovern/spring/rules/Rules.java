@@ -146,10 +146,8 @@ public final class Rules {
   /** A time-out that the rule does not set is infinite. */
   public static final class Call {
     /** The SDK's default, which leaves its zone at 70% of 100 connections. */
-    private static final Call FULL =
+    private static final Call DEFAULT =
         new Call(Json.parse("{\"near\":\"zone\",\"by\":\"least-loaded\",\"spill_calls\":70}"));
-
-    private static final Call BASIC = new Call(Json.parse("{\"near\":\"zone\"}"));
 
     public final Predicate<Facts> match;
     public final boolean isNear;
@@ -187,9 +185,6 @@ public final class Rules {
   public final List<BreakerRule> breakers;
   public final List<String> sentLabels;
 
-  /** Whether the node has sent the rules of the mode full, which brings the SDK's defaults. */
-  public final boolean isFull;
-
   /** The ids of these rules, of all kinds. */
   public final List<String> ids = new ArrayList<>();
 
@@ -208,7 +203,6 @@ public final class Rules {
     calls = inForce(rules.get("calls"), Call::new);
     limits = inForce(rules.get("limits"), LimitRule::new);
     breakers = inForce(rules.get("breakers"), BreakerRule::new);
-    isFull = rules.flag("full");
     sentLabels = rules.get("sent_labels").list(Json::text);
   }
 
@@ -243,7 +237,7 @@ public final class Rules {
 
   /** Returns the first call rule that matches, or the defaults. */
   public Call plan(Facts facts) {
-    return first(calls, one -> one.match, facts, isFull ? Call.FULL : Call.BASIC);
+    return first(calls, one -> one.match, facts, Call.DEFAULT);
   }
 
   /** Returns the side of the first route that matches. */

@@ -1,7 +1,5 @@
 package io.ssgovern.spring.sentinel;
 
-import io.ssgovern.spring.settings.ConditionalOnFeature;
-import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Libraries;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
@@ -11,7 +9,6 @@ import org.springframework.context.annotation.Configuration;
 /** Takes rules out of Sentinel, if the application has it and the starter applies them. */
 @Configuration(proxyBeanMethods = false)
 @ConditionalOnClass(name = Libraries.SENTINEL)
-@ConditionalOnFeature(Feature.FULL_MODE)
 public class SentinelConfiguration {
   @Bean
   static SentinelHandover ssGovernSentinelHandover(BeanFactory beans) {

@@ -159,10 +159,6 @@ final class SentinelHandover
     }
 
     private String filter() {
-      if (!follower.own.now().rules.isFull) {
-        // A node of an earlier release sends no limits and breakers, so Sentinel must apply them.
-        taken.clear();
-      }
       taken.addAll(follower.enforcedRules());
       return without(received, taken);
     }

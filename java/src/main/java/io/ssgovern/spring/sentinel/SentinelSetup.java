@@ -127,16 +127,8 @@ public final class SentinelSetup {
 
   /** Sentinel's starter brings a factory of Spring Cloud's circuit breakers, which comes first. */
   private void keepResilience4j() {
-    if (Settings.isSet(environment, BREAKERS_ON)) {
-      return;
-    } else if (Settings.isFull(environment)) {
+    if (!Settings.isSet(environment, BREAKERS_ON)) {
       derived.put(BREAKERS_ON, "false");
-    } else {
-      warnings.add(
-          "Sentinel replaces Resilience4j in Spring Cloud's circuit breakers: to keep Resilience4j,"
-              + " set "
-              + BREAKERS_ON
-              + "=false");
     }
   }
 
@@ -163,17 +155,10 @@ public final class SentinelSetup {
     boolean hasAdapter =
         hasClass.test("com.alibaba.cloud.sentinel.gateway.SentinelGatewayAutoConfiguration");
     if (!hasClass.test(LIBRARY + "datasource.nacos.NacosDataSource")) {
-      if (!Settings.isFull(environment)) {
-        warnings.add("Sentinel gets no rules: add com.alibaba.csp:sentinel-datasource-nacos");
-      }
       return;
     } else if (hasTls && !environment.getProperty(NACOS_TLS, Boolean.class, false)) {
       warnings.add("Sentinel gets no rules from nodes with TLS: pass -D" + NACOS_TLS + "=true");
       return;
-    } else if (isGateway && !hasAdapter && !Settings.isFull(environment)) {
-      warnings.add(
-          "Sentinel gets no rules for routes: add"
-              + " com.alibaba.cloud:spring-cloud-alibaba-sentinel-gateway");
     }
     List<String> explicit =
         Settings.namesUnder(environment, PREFIX + "datasource").stream()

@@ -40,7 +40,7 @@ final class FailurePolicy {
   private final List<Predicate<Object>> results;
 
   FailurePolicy(Environment environment) {
-    boolean isOn = Settings.marksFailures(environment);
+    boolean isOn = Settings.isOn(environment, PREFIX + "enabled");
     Set<String> recorded = isOn ? classes(environment, "record") : Collections.emptySet();
     Set<String> ignored = isOn ? classes(environment, "ignore") : Collections.emptySet();
     Set<String> tests = isOn ? listed(environment, "results") : Collections.emptySet();

@@ -47,7 +47,7 @@ abstract class HttpHook extends ServerHook {
     service = follower.caller.name;
     this.failures = failures;
     follower.recorder.outbox.marking = failures.digest;
-    follower.features.addIfFull("serves-http");
+    follower.features.add("serves-http");
     String base =
         Binder.get(environment)
             .bind("management.endpoints.web.base-path", String.class)

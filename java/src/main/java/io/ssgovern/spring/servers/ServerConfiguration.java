@@ -3,13 +3,12 @@ package io.ssgovern.spring.servers;
 import io.ssgovern.spring.SsGovernProperties;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
-import io.ssgovern.spring.settings.ConditionalOnFeature;
-import io.ssgovern.spring.settings.ConditionalOnFeature.Feature;
 import io.ssgovern.spring.settings.Libraries;
 import org.springframework.beans.factory.ListableBeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingClass;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnWebApplication;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Configuration;
@@ -40,7 +39,7 @@ public class ServerConfiguration {
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.SERVLET)
   @ConditionalOnClass(name = "org.springframework.web.servlet.DispatcherServlet")
-  @ConditionalOnFeature(Feature.MARKED_FAILURES)
+  @ConditionalOnProperty(name = "ssgovern.failures.enabled", matchIfMissing = true)
   static class MvcFailures {
     @Bean
     MvcOutcomes ssGovernMvcOutcomes(FailurePolicy failures) {
@@ -55,7 +54,7 @@ public class ServerConfiguration {
 
   @Configuration(proxyBeanMethods = false)
   @ConditionalOnWebApplication(type = ConditionalOnWebApplication.Type.REACTIVE)
-  @ConditionalOnFeature(Feature.MARKED_FAILURES)
+  @ConditionalOnProperty(name = "ssgovern.failures.enabled", matchIfMissing = true)
   static class WebFluxFailures {
     @Bean
     WebFluxOutcomes ssGovernWebFluxOutcomes(

@@ -47,8 +47,7 @@ public final class AlibabaSettings {
     },
     {SENTINEL + ".scg.fallback", "refusals", THROW},
     {SENTINEL + ".block-page", "refusals", THROW},
-    {SENTINEL + ".servlet.block-page", "refusals", THROW},
-    {SENTINEL + ".transport", "mode", "set ssgovern.mode=full, and use ss-govern's console"}
+    {SENTINEL + ".servlet.block-page", "refusals", THROW}
   };
 
   private static final String[][] OF_NACOS = {
@@ -67,7 +66,6 @@ public final class AlibabaSettings {
    */
   public static Map<String, String> adopted(Environment environment) {
     return wantsFallbacks(environment)
-            && Settings.isFull(environment)
             && !Settings.isSet(environment, FALLBACKS)
             && !ClassUtils.isPresent(RESILIENCE4J, null)
         ? Collections.singletonMap(FALLBACKS, "true")
@@ -94,11 +92,10 @@ public final class AlibabaSettings {
       advise(OF_NACOS, environment, warnings, ignored);
       warnings.addAll(NacosItems.warnings(environment));
     }
-    boolean hasBreakers = Settings.isFull(environment) || ClassUtils.isPresent(RESILIENCE4J, null);
-    if (wantsFallbacks(environment) && !(hasBreakers && isTrue(environment, FALLBACKS))) {
+    if (wantsFallbacks(environment) && !isTrue(environment, FALLBACKS)) {
       warnings.add(
           "Feign's fallbacks do not run, because feign.sentinel.enabled needs Sentinel: set "
-              + (FALLBACKS + "=true" + (hasBreakers ? "" : " and ssgovern.mode=full")));
+              + (FALLBACKS + "=true"));
     }
     if (environment.getPropertySources().stream()
         .noneMatch(e -> e.getName().contains("bootstrap"))) {

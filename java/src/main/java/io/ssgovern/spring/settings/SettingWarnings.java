@@ -37,22 +37,15 @@ public final class SettingWarnings {
         Stream.of(SsGovernProperties.class.getDeclaredFields())
             .map(each -> plain("ssgovern" + each.getName()))
             .collect(Collectors.toSet());
-    if (Settings.isFull(environment)) {
-      Settings.OF_REPORTS.forEach(each -> known.add(plain("ssgovern.report." + each)));
-      Settings.OF_FAILURES.forEach(each -> known.add(plain("ssgovern.failures." + each)));
-    }
+    Settings.OF_REPORTS.forEach(each -> known.add(plain("ssgovern.report." + each)));
+    Settings.OF_FAILURES.forEach(each -> known.add(plain("ssgovern.failures." + each)));
+    RemovedSettings.NAMES.forEach(name -> known.add(plain(name)));
     Settings.namesUnder(environment, "ssgovern").stream()
         .distinct()
         .filter(each -> !known.contains(plain(each)) && !each.startsWith("ssgovern.metadata"))
-        .forEach(each -> found.add("there is no setting " + each + hintFor(each, environment)));
+        .forEach(each -> found.add("there is no setting " + each));
     found.addAll(otherNamespaces(environment));
     return found;
-  }
-
-  private static String hintFor(String name, Environment environment) {
-    boolean needsMode =
-        name.matches("ssgovern[.](report|failures)[.].*") && !Settings.isFull(environment);
-    return needsMode ? " without ssgovern.mode=full" : "";
   }
 
   /** Sentinel and OpenTelemetry each have a namespace of their own, which is default if unset. */

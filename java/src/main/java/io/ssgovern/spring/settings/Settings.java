@@ -17,7 +17,6 @@ import org.springframework.core.env.Environment;
 /** Reads settings from Spring's environment, also before any bean exists. */
 public final class Settings {
   public static final String AUTO_SETUP = "ssgovern.auto-setup";
-  public static final String TIMEOUTS_AND_RETRIES = "ssgovern.timeouts-and-retries";
 
   /** The settings under {@code ssgovern.report}. */
   public static final List<String> OF_REPORTS =
@@ -30,25 +29,16 @@ public final class Settings {
 
   private Settings() {}
 
-  /** Whether a request can fail whatever status it gets. */
-  public static boolean marksFailures(Environment environment) {
-    return isFull(environment)
-        && Binder.get(environment).bind("ssgovern.failures.enabled", Boolean.class).orElse(true);
-  }
-
-  /** Whether the starter is enabled, and one of its optional parts is on, as all are in full. */
-  public static boolean isOn(Environment environment, String part) {
+  /** Whether the starter is the application's registry and load balancer. */
+  public static boolean isEnabled(Environment environment) {
     Binder binder = Binder.get(environment);
-    return binder.bind(part, Boolean.class).orElseGet(() -> isFull(environment))
-        && binder.bind("ssgovern.enabled", Boolean.class).orElse(true)
+    return binder.bind("ssgovern.enabled", Boolean.class).orElse(true)
         && binder.bind("spring.cloud.discovery.enabled", Boolean.class).orElse(true);
   }
 
-  /** Whether the application has chosen {@code ssgovern.mode=full}. */
-  public static boolean isFull(Environment environment) {
-    SsGovernProperties.Mode mode =
-        Binder.get(environment).bind("ssgovern.mode", SsGovernProperties.Mode.class).orElse(null);
-    return mode == SsGovernProperties.Mode.FULL;
+  /** Whether the starter is enabled, and the application has not turned a part of it off. */
+  public static boolean isOn(Environment environment, String part) {
+    return isEnabled(environment) && Binder.get(environment).bind(part, Boolean.class).orElse(true);
   }
 
   /** Returns a setting in any of Spring's spellings, or an empty text. */

@@ -23,7 +23,7 @@ import org.springframework.core.env.MapPropertySource;
 import org.springframework.util.ClassUtils;
 
 /**
- * Derives settings for an application that opts in. Each of the application's own settings wins.
+ * Derives settings from those of other libraries. Each of the application's own settings wins.
  *
  * <p>An initializer, because Spring's conditions read some of them before any bean exists.
  */

@@ -8,7 +8,7 @@ import org.springframework.context.ConfigurableApplicationContext;
 import org.springframework.core.env.MapPropertySource;
 
 /**
- * Turns off the retries of Spring's balancer where rules decide, because the two would multiply.
+ * Turns off the retries of Spring's balancer, which would multiply with those of call rules.
  *
  * <p>An initializer, because Spring's conditions read the setting before any bean exists.
  */
@@ -19,7 +19,7 @@ final class LoadBalancerRetryDisabler
 
   @Override
   public void initialize(ConfigurableApplicationContext context) {
-    if (Settings.isOn(context.getEnvironment(), Settings.TIMEOUTS_AND_RETRIES)) {
+    if (Settings.isEnabled(context.getEnvironment())) {
       LogFactory.getLog(LoadBalancerRetryDisabler.class)
           .info(
               "call rules decide which failed calls are retried, instead of"
@@ -29,8 +29,7 @@ final class LoadBalancerRetryDisabler
           .getEnvironment()
           .getPropertySources()
           .addFirst(
-              new MapPropertySource(
-                  Settings.TIMEOUTS_AND_RETRIES, Collections.singletonMap(SPRINGS, "false")));
+              new MapPropertySource("ssGovernRetries", Collections.singletonMap(SPRINGS, "false")));
     }
   }
 }

@@ -31,13 +31,13 @@ class ActuatorTest extends Fixture {
   private void publish(Object... limits) {
     Map<String, Object> own =
         Json.object("service", "web", "own", true, "tag", "scripted" + limits.length);
-    own.put("rules", Json.object("full", true, "limits", Arrays.asList(limits)));
+    own.put("rules", Json.object("limits", Arrays.asList(limits)));
     node.script.add(Json.object("services", Collections.singletonList(own)));
   }
 
   @Test
   void limitsHaveMetersWhileTheyAreInForce() throws InterruptedException {
-    start("ssgovern.mode", "full", "ssgovern.report.enabled", false);
+    start();
     Follower follower = context.getBean(Follower.class);
     MeterRegistry registry = new SimpleMeterRegistry();
     new RuleMeters(follower).bindTo(registry);

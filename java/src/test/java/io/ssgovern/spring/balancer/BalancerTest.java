@@ -107,7 +107,7 @@ class BalancerTest extends Fixture {
     start();
     ServiceInstance chosen = Lanes.in("gray", this::choose).getServer();
     assertEquals("https://127.0.0.1:443", chosen.getUri().toString());
-    assertEquals("gray", Endpoint.headersOf(chosen, "Feign").get("service-lane"));
+    assertEquals("gray", Endpoint.headersOf(chosen).get("service-lane"));
     services.put("orders", Arrays.asList(1));
     waitUntil(() -> chosenPorts().equals(Collections.singleton(1)));
   }
@@ -192,23 +192,21 @@ class BalancerTest extends Fixture {
   }
 
   @Test
-  void pollNamesTheSettingThatIsOff() throws InterruptedException {
-    services.put("orders", Arrays.asList(1));
-    start();
-    choose();
-    waitUntil(() -> !node.features().isEmpty());
-    assertEquals(
-        Arrays.asList("call", "lane", "off:ssgovern.timeouts-and-retries", "route", "switch"),
-        node.features());
-  }
-
-  @Test
   void pollNamesClientThatCannotObey() throws InterruptedException {
     services.put("orders", Arrays.asList(1));
-    start("ssgovern.timeouts-and-retries", "true");
+    start();
     waitUntil(() -> !node.features().isEmpty());
     assertEquals(
-        Arrays.asList("call", "lane", "marked", "retries", "route", "switch", "timeouts"),
+        Arrays.asList(
+            "call",
+            "full",
+            "lane",
+            "marked",
+            "retries",
+            "route",
+            "spring-gateway",
+            "switch",
+            "timeouts"),
         node.features());
     choose();
     waitUntil(() -> node.features().contains("no-retries:LoadBalancerClient"));

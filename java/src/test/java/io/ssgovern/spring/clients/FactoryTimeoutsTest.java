@@ -73,7 +73,7 @@ class FactoryTimeoutsTest {
   private final FakeNode node = new FakeNode(1, "127.0.0.1", 0);
   private final ExecutorService threads = Daemons.pool("orders");
   private final AtomicInteger abandoned = new AtomicInteger();
-  private final ApplicationContextRunner basic =
+  private final ApplicationContextRunner application =
       new ApplicationContextRunner()
           .withUserConfiguration(Automatic.class)
           .withPropertyValues(
@@ -81,7 +81,6 @@ class FactoryTimeoutsTest {
               "ssgovern.cache-dir=",
               "ssgovern.report.enabled=false",
               "spring.application.name=web");
-  private final ApplicationContextRunner full = basic.withPropertyValues("ssgovern.mode=full");
   private ServerSocket orders;
 
   @BeforeEach
@@ -194,7 +193,7 @@ class FactoryTimeoutsTest {
   @ValueSource(strings = {"Simple", "WrappedSubclass", "Apache", "Jdk", "OkHttp", "Jetty"})
   void timeoutEndsTheWaitAndTheConnectionButNoBody(String library) throws Exception {
     ClientHttpRequestFactory factory = factoryOf(library);
-    full.run(
+    application.run(
         context -> {
           RestTemplate client = clientOf(context, factory);
           assertEquals(SLOW_BODY, slowBody(client));
@@ -217,31 +216,10 @@ class FactoryTimeoutsTest {
 
   @Test
   void factoryThatCreatesItsOwnRequestsIsReported() {
-    full.run(
+    application.run(
         context -> {
           slowBody(clientOf(context, new SimpleClientHttpRequestFactory()::createRequest));
           Fixture.waitUntil(() -> lacks().anyMatch("no-timeouts:RestTemplate/RestClient"::equals));
-        });
-  }
-
-  @Test
-  void withoutTheSettingNoRuleActsAndTheNodeLearnsWhy() {
-    basic.run(
-        context -> {
-          ClientHttpRequestInterceptor last =
-              (request, body, next) -> {
-                throw new IOException("headers: " + request.getHeaders());
-              };
-          RestTemplate client = clientOf(context, new SimpleClientHttpRequestFactory());
-          client.getInterceptors().add(last);
-          String sent =
-              assertThrows(
-                      ResourceAccessException.class,
-                      () -> client.getForObject("http://orders/", String.class))
-                  .getMessage();
-          assertTrue(sent.contains("ssg-caller") && !sent.contains("ssg-timeout"), sent);
-          assertTrue(node.features().contains("off:ssgovern.timeouts-and-retries"));
-          assertFalse(node.features().contains("full"));
         });
   }
 }

@@ -32,6 +32,7 @@ import org.springframework.aop.interceptor.ExposeInvocationInterceptor;
 import org.springframework.beans.factory.config.BeanPostProcessor;
 import org.springframework.boot.test.system.CapturedOutput;
 import org.springframework.boot.test.system.OutputCaptureExtension;
+import org.springframework.boot.test.util.TestPropertyValues;
 import org.springframework.core.PriorityOrdered;
 import org.springframework.util.ReflectionUtils;
 import reactor.core.Disposable;
@@ -178,11 +179,12 @@ class GuardedTest extends Fixture {
 
   @Test
   @ExtendWith(OutputCaptureExtension.class)
-  void basicModeLeavesBeansAsTheyAreAndSaysSo(CapturedOutput log) {
+  void withoutDiscoveryBeansStayAsTheyAreAndTheLogSaysSo(CapturedOutput log) {
     context.register(Store.class, GuardsAutoConfiguration.class);
-    start();
+    TestPropertyValues.of("spring.cloud.discovery.enabled=false").applyTo(context);
+    context.refresh();
     assertSame(Store.class, context.getBean(Store.class).getClass());
-    assertTrue(log.getAll().contains("has no effect: it needs ssgovern.mode=full"));
+    assertTrue(log.getAll().contains("has no effect: it needs spring.cloud.discovery.enabled"));
   }
 
   @ParameterizedTest
@@ -293,7 +295,7 @@ class GuardedTest extends Fixture {
 
   private Store storeUnder(String rules) {
     context.register(Store.class, GuardsAutoConfiguration.class);
-    start("ssgovern.mode", "full");
+    start();
     Subscription db = context.getBean(Follower.class).follow("db");
     db.ready.join();
     db.block().configure(new Rules(Json.parse(rules.replace('\'', '"')), 0));

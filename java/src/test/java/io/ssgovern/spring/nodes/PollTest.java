@@ -221,7 +221,7 @@ class PollTest extends Fixture {
 
   @Test
   void readinessIsSentAlthoughPollsRenewTheLease() throws InterruptedException {
-    start("ssgovern.mode", "full", "ssgovern.port", 80, "ssgovern.ttl", "3s");
+    start("ssgovern.port", 80, "ssgovern.ttl", "3s");
     waitUntil(() -> follower().lease.isPolled() && !node.state.get("lease").isNull());
     AvailabilityChangeEvent.publish(context, ReadinessState.REFUSING_TRAFFIC);
     waitUntil(() -> sent(REGISTRATION).toString().contains("\"down\""));

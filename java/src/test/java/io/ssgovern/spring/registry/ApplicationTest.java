@@ -168,7 +168,7 @@ class ApplicationTest extends Fixture {
   /** Regression: a pod that Kubernetes showed as not ready kept getting calls. */
   @Test
   void instanceIsDownWhileTheApplicationRefusesTraffic() throws InterruptedException {
-    start("ssgovern.mode", "full", "ssgovern.port", 80, "ssgovern.ttl", "2s");
+    start("ssgovern.port", 80, "ssgovern.ttl", "2s");
     AvailabilityChangeEvent.publish(context, ReadinessState.REFUSING_TRAFFIC);
     waitUntil(() -> sent("PUT 127.0.0.1:80").toString().contains("\"down\""));
     requests.clear();
@@ -206,6 +206,7 @@ class ApplicationTest extends Fixture {
     context.registerBean(
         "old", AutoServiceRegistration.class, () -> new AutoServiceRegistration() {});
     start(
+        "ssgovern.auto-setup", "false",
         "eureka.instance.metadataMap.lane", "gray",
         "spring.cloud.nacos.discovery.password", "hunter2",
         "spring.cloud.nacos.discovery.group", "shop",
@@ -275,21 +276,11 @@ class ApplicationTest extends Fixture {
   }
 
   @Test
-  void modeFullIncludesBothSwitchesAndReportsWhereItServes() throws InterruptedException {
-    start("ssgovern.mode", "full", "ssgovern.port", 80, "eureka.instance.appname", "shop");
+  void byDefaultItAdoptsOldSettingsAndAsksForEveryRule() throws InterruptedException {
+    start("ssgovern.port", 80, "eureka.instance.appname", "shop");
     assertEquals("shop", context.getBean(Registration.class).getServiceId());
     waitUntil(
         () ->
             node.features().containsAll(Arrays.asList("full", "timeouts", "serves:127.0.0.1:80")));
-  }
-
-  @ParameterizedTest
-  @CsvSource({"ful,true,ssgovern.mode", "full,false,contradicts ssgovern.timeouts-and-retries"})
-  void mistakenModeStopsTheStart(String mode, String timeouts, String named) {
-    Exception error =
-        assertThrows(
-            RuntimeException.class,
-            () -> start("ssgovern.mode", mode, "ssgovern.timeouts-and-retries", timeouts));
-    assertTrue(error.getMessage().contains(named), error.getMessage());
   }
 }

@@ -20,7 +20,7 @@ import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.core.env.MapPropertySource;
 import org.springframework.core.env.StandardEnvironment;
 
-/** The settings that one property derives. The tests' class path is that of a gateway. */
+/** The settings that the starter derives. The tests' class path is that of a gateway. */
 class AutoSetupTest extends Fixture {
   private static final String NACOS = "spring.cloud.nacos.discovery.";
   private static final String SOURCES = "spring.cloud.sentinel.datasource.";
@@ -31,8 +31,6 @@ class AutoSetupTest extends Fixture {
   @Test
   void oldSettingsAreAdoptedUnlessTheyHaveSuccessors() {
     start(
-        Settings.AUTO_SETUP,
-        true,
         NACOS + "group",
         "shop",
         NACOS + "namespace",
@@ -61,8 +59,8 @@ class AutoSetupTest extends Fixture {
   }
 
   @Test
-  void withoutThePropertyNothingChanges() {
-    start(NACOS + "group", "shop");
+  void withAutoSetupOffNothingChanges() {
+    start(Settings.AUTO_SETUP, false, NACOS + "group", "shop");
     SsGovernProperties settings = context.getBean(SsGovernProperties.class);
     assertEquals("default", settings.group());
   }
@@ -70,13 +68,7 @@ class AutoSetupTest extends Fixture {
   @ParameterizedTest
   @CsvSource({"${ssgovern.token},false", "another,"})
   void endpointThatWouldShowTheTokenIsOff(String password, String expected) {
-    start(
-        Settings.AUTO_SETUP,
-        true,
-        "ssgovern.token",
-        "secret",
-        "spring.cloud.nacos.password",
-        password);
+    start("ssgovern.token", "secret", "spring.cloud.nacos.password", password);
     String endpoints = "management.endpoint.";
     assertEquals(expected, context.getEnvironment().getProperty(endpoints + "nacosconfig.enabled"));
     assertNull(context.getEnvironment().getProperty(endpoints + "sentinel.enabled"));
@@ -92,8 +84,7 @@ class AutoSetupTest extends Fixture {
     "zookeeper://a,zookeeper://a"
   })
   void dubbosGroupDoesNotBecomeItsNamespace(String given, String expected) {
-    start(
-        Settings.AUTO_SETUP, true, "dubbo.registry.group", "shop", "dubbo.registry.address", given);
+    start("dubbo.registry.group", "shop", "dubbo.registry.address", given);
     assertEquals(expected, context.getEnvironment().getProperty("dubbo.registry.address"));
   }
 

@@ -66,7 +66,7 @@ class FailurePolicyTest {
   }
 
   private static FailurePolicy policy(String... settings) {
-    MockEnvironment environment = new MockEnvironment().withProperty("ssgovern.mode", "full");
+    MockEnvironment environment = new MockEnvironment();
     for (String each : settings) {
       String[] parts = each.split("=", 2);
       environment.setProperty("ssgovern.failures." + parts[0], parts[1]);

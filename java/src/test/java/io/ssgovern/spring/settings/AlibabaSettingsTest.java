@@ -12,7 +12,6 @@ import org.springframework.core.env.StandardEnvironment;
 /** No setting of Nacos or Sentinel outlives its library in silence. The tests have neither. */
 class AlibabaSettingsTest {
   private static final String CONFIG = "spring.cloud.nacos.config.";
-  private static final String FULL = "ssgovern.mode=full";
   private static final String NAME = "spring.application.name=cart";
 
   /** Each line is in a source of its own, as if it were in another file. */
@@ -86,20 +85,18 @@ class AlibabaSettingsTest {
         .contains("?group=shop", "rules import", "ssgovern.refusals=throw")
         .endsWith("spring.cloud.sentinel.eager")
         .doesNotContain("hunter2");
-    assertThat(AlibabaSettings.warnings(with(NAME, FULL))).isEmpty();
+    assertThat(AlibabaSettings.warnings(with(NAME))).isEmpty();
   }
 
   /** Regression: Feign's fallbacks stopped without a word when Sentinel was removed. */
   @Test
   void sentinelsSwitchForFeignIsAdoptedOrNamed() {
     String old = "feign.sentinel.enabled=true";
-    String successor = AlibabaSettings.adopted(with(old, FULL)).keySet().iterator().next();
+    String successor = AlibabaSettings.adopted(with(old)).keySet().iterator().next();
     assertThat(successor).endsWith("feign.circuitbreaker.enabled");
-    assertThat(AlibabaSettings.warnings(with(old, FULL, successor + "=true"))).isEmpty();
-    assertThat(AlibabaSettings.adopted(with(old, FULL, successor + "=false"))).isEmpty();
-    assertThat(AlibabaSettings.adopted(with("feign.sentinel.enabled=false", FULL))).isEmpty();
-    assertThat(AlibabaSettings.adopted(with(old))).isEmpty();
-    assertThat(AlibabaSettings.warnings(with(old)).toString())
-        .contains(successor + "=true and ssgovern.mode=full");
+    assertThat(AlibabaSettings.warnings(with(old, successor + "=true"))).isEmpty();
+    assertThat(AlibabaSettings.adopted(with(old, successor + "=false"))).isEmpty();
+    assertThat(AlibabaSettings.adopted(with("feign.sentinel.enabled=false"))).isEmpty();
+    assertThat(AlibabaSettings.warnings(with(old)).toString()).contains(successor + "=true");
   }
 }
