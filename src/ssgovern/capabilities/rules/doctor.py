@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import replace
 
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
+from ssgovern.capabilities.rules.enforcement.wording import OF_OLD_STARTERS
 from ssgovern.capabilities.rules.gateways import REVOCATION_WAIT_S, forget_command, gateways_except
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.store import RuleStore
@@ -122,6 +123,13 @@ async def unenforced(store: RuleStore, service: str, now_ms: int) -> list[Findin
     ]
     for each in (each for each in statuses if each.is_faulty):
         where = f"{each.rule.partition('#')[0]} in {store.registry.namespace}/{store.group}"
+        if old := [it for it in each.shortfalls if it.cause in OF_OLD_STARTERS]:
+            problem = f"a rule of {where} will begin to act when a Spring starter is upgraded"
+            remedy = "check that you still want this rule, and then upgrade the starter."
+            detail = f"{each.rule}: {' '.join(map(str, old))}"
+            findings.append(Finding("rule-awaits-starter", "advice", problem, remedy, detail))
+            if len(old) == len(each.shortfalls):
+                continue
         words = "not enforced everywhere" if each.status == "unknown" else each.words
         place = place_options(store.registry.namespace, store.group)
         command = f"ss-govern rules followers '{service}'{place}"

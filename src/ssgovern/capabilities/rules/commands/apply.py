@@ -25,6 +25,7 @@ from ssgovern.capabilities.rules.commands.results import (
     print_change,
     warnings_json,
 )
+from ssgovern.capabilities.rules.commands.statuses import NOT_ENFORCED
 from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,
 )
@@ -217,7 +218,8 @@ async def apply(
 
     A route, mirror or lane that selects no running instance is published with a warning;
     `--dry-run` shows the warnings beforehand. So is a rule that some process does not enforce: the
-    warning names the process and the remedy.
+    warning names the process and the remedy. With `--wait`, the exit code is 1 if programs run that
+    should enforce a rule, and none does. `--accept not-enforced` allows that.
     """
     local = read_documents(paths)
     audience = audience_of(names, zones, audience_labels, percent)
@@ -297,7 +299,17 @@ async def apply(
             warnings += await _review(store, local, changes)
         wait_s = None if dry_run else wait_s
         documents = [each.checked.document for each in local.values()]
-        return await finish(target, store, changes, wait_s, documents, also=same, warnings=warnings)
+        must_enforce = wait_s is not None and NOT_ENFORCED not in accept
+        return await finish(
+            target,
+            store,
+            changes,
+            wait_s,
+            documents,
+            also=same,
+            warnings=warnings,
+            must_enforce=must_enforce,
+        )
 
 
 async def _release(

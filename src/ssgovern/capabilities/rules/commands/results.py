@@ -23,6 +23,7 @@ from ssgovern.capabilities.configuration.commands.warnings import (
 from ssgovern.capabilities.rules.commands.statuses import (
     print_after_change,
     statuses_after_change,
+    unenforced,
     unread_by_sentinel,
 )
 from ssgovern.capabilities.rules.enforcement.followers import (
@@ -131,10 +132,11 @@ async def finish(
     *,
     also: Sequence[DocumentName] = (),
     warnings: Sequence[ChangeWarning] = (),
+    must_enforce: bool = False,
 ) -> int:
     """Wait for the clients if asked to, report who enforces `documents`, and return the exit code.
 
-    A rule that has arrived, but is not enforced, does not change the exit code.
+    A rule that has arrived, but is not enforced, fails the command only with `must_enforce`.
     """
     print_review(warnings)
     failures: dict[DocumentName, str] = {}
@@ -173,6 +175,8 @@ async def finish(
     statuses = await statuses_after_change(
         store, documents, is_waited_for=is_waited_for, until_s=deadline_s
     )
+    for title, reason in unenforced(statuses if must_enforce else ()).items():
+        failures.setdefault(DocumentName.from_title(title), reason)
     for title, reason in unread_by_sentinel(statuses).items():
         failures[DocumentName.from_title(title)] = reason
     if target.json:

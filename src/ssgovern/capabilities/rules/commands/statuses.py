@@ -14,6 +14,9 @@ from ssgovern.capabilities.rules.store import RuleStore
 from ssgovern.cli.output import visible
 from ssgovern.sdk.rules.language.model import RuleDocument
 
+NOT_ENFORCED = "not-enforced"
+"""A rule's status, and the code by which `rules apply --wait` accepts it."""
+
 _CONFIRM_S = 3.0
 """The time that any process gets to confirm a change, after a wait for our own clients."""
 _PAUSE_S = 0.25
@@ -47,6 +50,18 @@ def unread_by_sentinel(statuses: Iterable[RuleStatus]) -> dict[str, str]:
         for status in statuses
         for each in status.shortfalls
         if each.cause == "behind" and each.detail
+    }
+
+
+def unenforced(statuses: Iterable[RuleStatus]) -> dict[str, str]:
+    """Return the title of each document with a rule that running programs ignore, and why."""
+    return {
+        status.rule.partition("#")[0]: (
+            f"no running program enforces {status.rule}. It is published; if you intend it for"
+            f" later, add --accept {NOT_ENFORCED}"
+        )
+        for status in statuses
+        if status.status == NOT_ENFORCED
     }
 
 

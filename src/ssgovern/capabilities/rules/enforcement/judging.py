@@ -58,8 +58,7 @@ from ssgovern.sdk.rules.language.model import (
 _NOTICEABLY_LATE_S = 3.0
 """A time-out below this is only partly enforced if it may end a call 1 s late."""
 _REST_CLIENTS = "RestTemplate/RestClient", "RequestFactory"
-"""In the mode full, a starter names the class of the request factory instead of its clients."""
-"""The starter's name for the clients whose time-outs only their request factory can set."""
+"""The starter's names for the clients whose time-outs only their request factory can set."""
 
 
 def process_statuses(
@@ -285,7 +284,7 @@ def _of_instances(alone: RuleDocument, evidence: ServiceEvidence) -> Iterator[Pr
     )
     java = [e for e in left if is_java or _is_of_spring(e) or (is_hidden and e.lease_ms)]
     for status in of_sentinel.of_instances(java, alone.rules[0], evidence):
-        yield of_starter.advise_mode(status, service, evidence) if is_basic else status
+        yield of_starter.advise_upgrade(status) if is_basic else status
     cause = "unstated" if _may_guard(evidence) else "unguarded-instance"
     judged = {each.id for each in java}
     for instance in (each for each in left if each.id not in judged):
@@ -393,7 +392,7 @@ def _of_starter(
             yield _of_follower(client, alone, evidence)
     elif not of_starter.is_full(client):
         for status in _of_java_caller(client, rule, evidence, only_gateways=only_gateways):
-            yield of_starter.advise_mode(status, client.service, evidence)
+            yield of_starter.advise_upgrade(status)
     elif not only_gateways or SPRING_GATEWAY in client.features:
         yield _of_follower(client, alone, evidence)
 

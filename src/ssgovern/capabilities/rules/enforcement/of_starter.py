@@ -1,7 +1,8 @@
 """Judges what is particular to a Spring application with our starter. Pure.
 
-With `ssgovern.mode=full`, the starter applies limits and breakers itself, and takes them out of the
-application's Sentinel. Invariant: a process enforces a rule only if all its known clients do.
+The starter applies limits and breakers itself, and takes them out of the application's Sentinel. A
+jar of 0.9.0 may leave them to Sentinel instead. Invariant: a process enforces a rule only if all
+its known clients do.
 """
 
 from __future__ import annotations
@@ -9,7 +10,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Sequence
 
-from ssgovern.capabilities.rules.enforcement import of_sentinel
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence
 from ssgovern.capabilities.rules.enforcement.status import ProcessStatus
 from ssgovern.model import Instance
@@ -78,12 +78,9 @@ def of_clients(
     return status
 
 
-def advise_mode(
-    status: ProcessStatus, application: str, evidence: ServiceEvidence
-) -> ProcessStatus:
-    """For a starter without Sentinel, name the setting instead of a missing data source."""
-    is_absent = status.cause in ("no-data-source", "not-for-sentinel")
-    if is_absent and not of_sentinel.has_sentinel(application, evidence):
+def advise_upgrade(status: ProcessStatus) -> ProcessStatus:
+    """For a rule that an old starter leaves to Sentinel in vain, name the upgrade as the remedy."""
+    if status.cause in ("no-data-source", "not-for-sentinel"):
         return ProcessStatus(status.process, "basic-mode", "limits and breakers")
     return status
 

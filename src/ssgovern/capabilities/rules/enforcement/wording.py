@@ -27,9 +27,9 @@ _USE_SDK = Text(
     "Call through the Python SDK, or write the rule without that feature",
     "请通过 Python SDK 调用，或改写规则以避开该特性",
 )
-_USE_FULL = Text(
-    "Set ssgovern.mode=full in the application, with the starter 0.8 or later",
-    "请在应用中设置 ssgovern.mode=full，并使用 0.8 或更高版本的 starter",
+_UPGRADE_STARTER = Text(
+    "Upgrade the application's Spring starter",
+    "请升级应用的 Spring starter",
 )
 _LABEL_PROVIDERS = Text(
     "Give each provider its process's labels, such as DUBBO_LABELS=application.version=v1",
@@ -54,6 +54,11 @@ _MAP_INTERFACES = Text(
     "如果 Dubbo 把元数据存放在别处（例如 Redis），请在本命名空间中为每个接口发布一个配置项："
     "`echo APPLICATION | ss-govern config publish - --as INTERFACE -g mapping`",
 )
+
+OF_OLD_STARTERS = frozenset(
+    {"basic-mode", "basic-mode-in-part", "setting-off", "setting-off-in-part", "sentinel-clients"}
+)
+"""The causes that end with the upgrade of a starter, after which the rule acts."""
 
 CAUSES = {
     "no-instances": _idle(
@@ -147,27 +152,27 @@ CAUSES = {
         "partly-enforced",
         Text("it cannot obey {detail}", "它无法执行 {detail}"),
         Text(
-            "Set the time-outs on the request factory. The starter sets them only in the mode"
-            " full, and only for Spring's own factories",
-            "请在 request factory 上设置超时。starter 只在 full 模式下设置超时，且仅限 Spring "
+            "Set the time-outs on the request factory. The current starter sets them, but only"
+            " for Spring's own factories",
+            "请在 request factory 上设置超时。当前版本的 starter 会设置超时，但仅限 Spring "
             "自带的 factory",
         ),
     ),
     "setting-off": ShortfallCause(
         "not-enforced",
         Text("it ignores time-outs and retries", "它忽略超时和重试"),
-        Text("Set {detail}=true in the application", "请在应用中设置 {detail}=true"),
+        _UPGRADE_STARTER,
     ),
     "setting-off-in-part": ShortfallCause(
         "partly-enforced",
         Text("it ignores the rule's time-outs and retries", "它忽略这条规则中的超时和重试"),
-        Text("Set {detail}=true in the application", "请在应用中设置 {detail}=true"),
+        _UPGRADE_STARTER,
     ),
     "basic-mode": ShortfallCause(
-        "not-enforced", Text("it cannot obey {detail}", "它无法执行 {detail}"), _USE_FULL
+        "not-enforced", Text("it cannot obey {detail}", "它无法执行 {detail}"), _UPGRADE_STARTER
     ),
     "basic-mode-in-part": ShortfallCause(
-        "partly-enforced", Text("it cannot obey {detail}", "它无法执行 {detail}"), _USE_FULL
+        "partly-enforced", Text("it cannot obey {detail}", "它无法执行 {detail}"), _UPGRADE_STARTER
     ),
     "sentinel-clients": ShortfallCause(
         "partly-enforced",
@@ -175,7 +180,7 @@ CAUSES = {
             "it calls the service through {detail}, and Sentinel may guard only one of them",
             "它通过 {detail} 调用该服务，而 Sentinel 可能只保护其中之一",
         ),
-        _USE_FULL,
+        _UPGRADE_STARTER,
     ),
     "unguarded-client": ShortfallCause(
         "partly-enforced",
@@ -337,10 +342,9 @@ CAUSES = {
             "它把这条规则交给 Sentinel，但 Sentinel 无法表达：{detail}",
         ),
         Text(
-            "Use the Spring starter with ssgovern.mode=full, or rewrite the rule and check it with"
+            "Use the current Spring starter, or rewrite the rule and check it with"
             " `ss-govern rules check --java`",
-            "请使用 Spring starter 并设置 ssgovern.mode=full，或改写规则并用"
-            " `ss-govern rules check --java` 检查",
+            "请使用当前版本的 Spring starter，或改写规则并用 `ss-govern rules check --java` 检查",
         ),
     ),
     "sentinel-resource": ShortfallCause(

@@ -39,7 +39,7 @@ _EXCEPTIONS = (
     " business exception does not count, unless failure.status or ssgovern.failures.record lists it"
 )
 _IN_JAVA = (
-    "the starter obeys these rules with ssgovern.mode=full. An application that keeps Sentinel"
+    "the starter obeys these rules. An application that keeps Sentinel"
     " instead obeys them once its data sources read the group"
     " SENTINEL_GROUP: APPLICATION-flow-rules and the like, or in a Spring Cloud Gateway"
     " APPLICATION-gw-flow and APPLICATION-gw-api-group; see rules check --java"

@@ -53,7 +53,7 @@ def service_of(route: str, routes: Mapping[str, str], conversion: Conversion) ->
     if service != route:
         conversion.note(
             f"it now applies to the gateway's calls of {service}. While the gateway keeps Sentinel"
-            f" and lacks ssgovern.mode=full, write {route} as its service instead"
+            f" and lacks the starter, write {route} as its service instead"
         )
     if others := [each for each in services if services[each] == service and each != route]:
         conversion.note(f"it also counts the routes {', '.join(others)}: add a match on the path")

@@ -9,7 +9,7 @@ from typing import NamedTuple
 from ssgovern.capabilities.rules.java import dubbo, gateway, sentinel
 from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
 from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
-from ssgovern.sdk.rules.enforcers.starter import BASIC_STARTER, STARTER
+from ssgovern.sdk.rules.enforcers.starter import STARTER
 from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     BreakerRule,
@@ -68,9 +68,6 @@ def java_notes(documents: Iterable[RuleDocument], now_s: float) -> list[str]:
                 if document.kind in enforcer.obeys and (rule.id, name) not in unshown:
                     for gap in enforcer.gaps_in(rule):
                         notes[f"{rule.id}: {name} cannot obey {gap}"] = None
-            if needs := {*BASIC_STARTER.gaps_in(rule)} - {*STARTER.gaps_in(rule)}:
-                names = ", ".join(sorted(each.name for each in needs))
-                notes[f"{rule.id}: the Spring starter needs ssgovern.mode=full for {names}"] = None
     return list(notes)
 
 

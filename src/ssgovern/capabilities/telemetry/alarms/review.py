@@ -21,7 +21,7 @@ A = TypeVar("A", bound=TelemetryAnswer)
 
 _NAMED_MAX = 3
 _HOST_METRICS = (
-    "The SDK, the Spring starter in full mode and `ss-govern run` sample machines, but"
+    "The SDK, the Spring starter and `ss-govern run` sample machines, but"
     " OpenTelemetry's Java agent does not"
 )
 

@@ -232,8 +232,8 @@ _TEXTS = {
     ),
     "stale": Text("last seen", "最后上报"),
     "unsampled": Text(
-        "no samples of the machine: use the SDK, the starter in full mode, or ss-govern run",
-        "没有机器的采样：请使用 SDK、完整模式的 starter 或 ss-govern run",
+        "no samples of the machine: use the SDK, the starter, or ss-govern run",
+        "没有机器的采样：请使用 SDK、starter 或 ss-govern run",
     ),
     "senders_left_out": Text(
         "{machines} machines and {runtimes} processes with less load are not shown: enter a"

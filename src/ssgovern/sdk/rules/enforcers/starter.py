@@ -13,7 +13,7 @@ CLOSABLE_GAPS = ("timeouts", "retries")
 DUBBO_LANES = "dubbo-lanes"
 """A program reports this if it puts its Dubbo calls into their request's lane."""
 FULL = "full"
-"""A program reports this with `ssgovern.mode=full`, and then receives limits and breakers."""
+"""A program reports this to receive limits and breakers, which it must then obey."""
 SERVES_HTTP = "serves-http"
 """A program reports this if its HTTP requests pass its own service's limits."""
 BLOCKS = "blocks"
@@ -58,8 +58,8 @@ BASIC_STARTER = Enforcer(
     "Starter",
     _OBEYS,
     (
-        Gap("limits", "limit", "that takes ssgovern.mode=full, or Sentinel"),
-        Gap("breakers", "breaker", "that takes ssgovern.mode=full, or Sentinel"),
+        Gap("limits", "limit", "that takes the current starter, or Sentinel"),
+        Gap("breakers", "breaker", "that takes the current starter, or Sentinel"),
         Gap("switch-fallback", "switch.fallback", "it gives the answer or 503"),
         Gap("fault", "route.fault", "no fault is injected"),
         *_GAPS,
@@ -75,7 +75,7 @@ BASIC_STARTER = Enforcer(
         ),
     ),
 )
-"""A starter without `ssgovern.mode=full`, which is also every starter before 0.8."""
+"""A program that does not report `FULL`, such as a starter of 0.9.0 with its default settings."""
 STARTER = Enforcer(
     "Starter",
     _OBEYS | _OBEYS_IN_FULL,
