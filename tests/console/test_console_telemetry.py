@@ -194,7 +194,7 @@ def test_a_failing_service_needs_attention_and_its_route_gets_limits(
         expect(page.locator("#reviewed .sentence")).to_be_visible()
         page.click("#publish")
         expect(page.locator("#rules-table")).to_contain_text(route.partition(" ")[2])
-    expect(page.locator("#rules-table")).to_contain_text("count marked failures")
+    expect(page.locator("#rules-table")).not_to_contain_text("ignore marked failures")
     page.goto("/rules/act/default/stock/edit?kind=limit&rule=2")
     expect(page.locator("[name=path]")).to_have_value(route.partition(" ")[2])
 

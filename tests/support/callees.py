@@ -106,8 +106,8 @@ class _Handler(BaseHTTPRequestHandler):
             head = b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n" % (status, len(name))
             if callee.retry_after_s:
                 head += b"Retry-After: %d\r\n" % callee.retry_after_s
-            if mode == "marked":
-                head += b"Ssg-Failed: 1\r\n"
+            if mode in ("marked", "marked-by-0.9"):
+                head += b"Ssg-Failed: %d\r\n" % (2 if mode == "marked" else 1)
             self.wfile.write(head + b"\r\n")
             self.wfile.write(b"" if mode == "half" else name)
 

@@ -190,14 +190,14 @@ class _Scene:
         if outcome == "cancel":
             call.cancelled()
             return {"do": "end"}, "over"
-        is_marked = outcome == 200 and self._rng.random() < 0.3
+        mark = self._rng.choice(["", "", "", "1", "2", "2"]) if outcome == 200 else ""
         if isinstance(outcome, int):
-            pause_s = call.answered(outcome, is_marked=is_marked)
+            pause_s = call.answered(outcome, mark=mark)
         else:
             pause_s = call.failed(outcome)
         last = "over" if call.refusal is None else _state(call)
         state = last if pause_s is None else f"pauses {round(pause_s * 1000)}"
-        return {"do": "outcome", "outcome": outcome, "is_marked": is_marked}, state
+        return {"do": "outcome", "outcome": outcome, "mark": mark}, state
 
 
 def _decided(decision: CallDecision | None) -> str:

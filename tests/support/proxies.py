@@ -43,9 +43,12 @@ class Site:
         return done.stdout + done.stderr
 
     def apply(self, *documents: str, options: str = "--wait", code: int = 0) -> str:
-        """Publish rules, by default until every follower has them. They may turn a switch off."""
+        """Publish rules, by default until every follower has them.
+
+        They may turn a switch off, and may precede the programs that enforce them.
+        """
         (file := self.path / "rules.yaml").write_text("\n---\n".join(documents))
-        return self.run(f"rules apply {file} --accept switch-off {options}", code=code)
+        return self.run(f"rules apply {file} --accept switch-off,not-enforced {options}", code=code)
 
     def close(self) -> None:
         for command in self._commands:

@@ -137,9 +137,31 @@ def test_a_safe_call_is_repaired(scene: Scene, mode: int | str) -> None:
 
 
 @only(HTTP)
-def test_a_marked_failure_counts_only_where_a_rule_says_so(scene: Scene) -> None:
-    """By default it is neither retried nor a reason to eject, and it is returned as it came."""
+def test_a_marked_failure_opens_a_breaker_and_is_not_retried(scene: Scene) -> None:
+    """It is returned as it came, and `marked: false` or a list without 500 ignores it."""
     bad = scene.callee("bad", "marked")
+    breaker = "{level: service, failure: %s, open-when: {in-a-row: 2}, open-for: 1m}"
+    for failure, calls in (("{marked: false}", 4), ("{status: [503]}", 4), ("{}", 2)):
+        scene.rules(breaker=breaker % failure)
+        assert [scene.call() for _ in range(calls)] == [(200, b"bad")] * calls
+    assert len(bad.seen) == 10
+    with pytest.raises(scene.face.connection_error):
+        scene.call()
+
+
+@only(HTTP)
+def test_a_marked_failure_ejects_its_instance_without_a_rule(scene: Scene) -> None:
+    """Five in a row suffice, as for a status 500."""
+    bad, _ = scene.callee("bad", "marked"), scene.callee("good")
+    assert {scene.call()[0] for _ in range(300)} == {200}
+    assert 0 < len(bad.seen) <= 7
+
+
+@only(HTTP)
+def test_a_mark_of_the_last_release_counts_only_where_a_rule_says_so(scene: Scene) -> None:
+    """Its starter also marks some mistakes of callers, which must not stop the calls of others."""
+    bad = scene.callee("bad", "marked-by-0.9")
+    scene.rules(breaker="{level: service, open-when: {in-a-row: 2}, open-for: 1m}")
     assert [scene.call() for _ in range(8)] == [(200, b"bad")] * 8
     breaker = "{level: service, failure: {marked: true}, open-when: {in-a-row: 2}, open-for: 1m}"
     scene.rules(call="{retry: {on: [marked], backoff: 0s}}", breaker=breaker)

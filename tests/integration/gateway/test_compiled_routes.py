@@ -496,18 +496,26 @@ def test_a_failing_instance_is_ejected_and_stays_so_when_instances_change(
     assert {proxy.call().text for _ in range(40)} == {"b", "c"}
 
 
-def test_a_marked_failure_is_retried_or_ejects_only_if_a_rule_says_so(
-    proxy: Proxied, callees: list[HttpCallee]
+@pytest.mark.parametrize(
+    ("mode", "ignored_with", "counted_with"),
+    [
+        ("marked", ", failure: {marked: false}", ""),
+        ("marked-by-0.9", "", ", failure: {marked: true}"),
+    ],
+)
+def test_a_marked_failure_ejects_and_is_retried_only_if_a_rule_says_so(
+    proxy: Proxied, callees: list[HttpCallee], mode: str, ignored_with: str, counted_with: str
 ) -> None:
+    """A mark of the last release also needs a rule's word to eject."""
     marking, failing, good = callees[:3]
-    marking.mode, failing.mode = "marked", 500
+    marking.mode, failing.mode = mode, 500
     breaker = "[{open-when: {in-a-row: 2}, open-for: 60s, never-more-than: 100%%%s}]"
-    proxy.load(rules_of(breaker=breaker % ""), [instance_of(marking), instance_of(good)])
+    proxy.load(rules_of(breaker=breaker % ignored_with), [instance_of(marking), instance_of(good)])
     wait_until(lambda: bool(proxy.call()) and len(marking.seen) > 10)
     retrying = rules_of(call="[{retry: {'on': [marked], backoff: 0s}}]", breaker=NEVER_EJECT)
     proxy.load(retrying, [instance_of(marking), instance_of(good)])
     assert {proxy.call().text for _ in range(20)} == {good.name}
-    counting = rules_of(breaker=breaker % ", failure: {marked: true}")
+    counting = rules_of(breaker=breaker % counted_with)
     proxy.load(counting, [instance_of(each) for each in callees[:3]])
     wait_until(lambda: {proxy.call().text for _ in range(40)} == {good.name})
 

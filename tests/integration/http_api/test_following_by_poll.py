@@ -130,7 +130,7 @@ def test_apply_waits_and_names_what_the_program_cannot_obey(site: Site, http: ht
     assert route["split"] == [{"to": {"version": ["v1"]}, "weight": 1}]
     for kind, rule, named in (
         ("call", "{timeout: 1s}", "it cannot obey timeouts"),
-        ("breaker", "{level: service}", "Set ssgovern.mode=full"),
+        ("breaker", "{level: service}", "Upgrade the application's Spring starter"),
         ("switch", "{name: s, on: true}", "its version does not support switch"),
         ("limit", "{rate: 5/s}", ""),
     ):
@@ -138,6 +138,9 @@ def test_apply_waits_and_names_what_the_program_cannot_obey(site: Site, http: ht
         said = program.during(site.run, f"rules apply {file}")
         assert named in said
         assert ("web at 10.0.0.9" in said) == bool(named), said
+    findings = json.loads(site.run("doctor --json"))["findings"]
+    awaiting = [it["detail"] for it in findings if it["check"] == "rule-awaits-starter"]
+    assert [it.partition("#")[0] for it in awaiting if it.startswith("ruled.")] == ["ruled.breaker"]
 
 
 def test_a_program_states_whether_it_obeys_timeouts(site: Site, http: httpx.Client) -> None:
@@ -159,7 +162,7 @@ def test_a_program_states_whether_it_obeys_timeouts(site: Site, http: httpx.Clie
 
 
 def test_programs_share_a_limit_through_their_polls(site: Site, http: httpx.Client) -> None:
-    """Only a program in the mode full gets limits, and two of them divide one counter or rate."""
+    """Only a program with the feature `full` gets limits, and two divide one counter or rate."""
     site.apply("{kind: limit, service: sold, rules: [{rate: 2/d, shared: true}]}", options="")
     assert Program(http, "sold").catch_up().known["sold"]["rules"]["limits"] == []
     programs = [Program(http, "sold", features=["full"]).catch_up() for _ in range(2)]

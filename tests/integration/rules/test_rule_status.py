@@ -73,6 +73,9 @@ def test_a_limit_is_enforced_only_by_the_instances_that_refuse_calls(site: Site)
     assert "warning: mail.limit#all: not enforced" in said
     assert f"mail at 127.0.0.1:{plain}: nothing in this instance applies limits" in said
     assert "--proxy-port" in said
+    applying = f"rules apply {site.path}/rules.yaml"
+    assert "no running program enforces mail.limit#all" in site.run(f"{applying} --wait", code=1)
+    assert "not enforced" in site.run(applying)
     assert "mail.limit#all: not enforced" in site.run("rules explain --to mail")
     advice = json.loads(site.run("doctor --json"))["findings"]
     assert [e["level"] for e in advice if e["check"] == "rule-not-enforced"] == ["advice"]

@@ -330,6 +330,8 @@ class _Writer:
         )
         if rule.failure.marked:
             yield Text("count marked failures", "计入被标记的失败")
+        elif rule.failure.marked is False:
+            yield Text("ignore marked failures", "忽略被标记的失败")
         if rule.failure.slower_than_s:
             slow = self._time(rule.failure.slower_than_s)
             yield Text(f"count calls slower than {slow} as failed", f"慢于 {slow}的调用算作失败")

@@ -247,7 +247,7 @@ class AlarmEvaluator:
             data, gap_s = found.intervals[start_ms], skipped_s if start_ms == starts_ms[0] else 0
             measured = watching.evaluate(ledger, rules, data, start_ms + _STEP_MS, now_ms, gap_s)
         watching.remind(ledger, rules)
-        holding.update_holds(ledger, rules, now_ms)
+        holding.update_holds(ledger, rules, found.intervals[starts_ms[-1]], now_ms)
         listed = watching.watched_rules(ledger, rules, measured, skipped_s)
         listed += holding.switches_without_alarm(rules)
         if len(listed) > limits.ALARMS_RULES_LISTED_MAX:

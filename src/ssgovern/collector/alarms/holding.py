@@ -7,18 +7,23 @@ The switch is turned off once the alarm has been resolved, or has had no data, f
 `off-after`. Missing data must count, because a switch that stops all calls also stops the readings,
 and would otherwise stay on for ever.
 
-Unless its rule says otherwise, a switch follows an alarm as that would be without marked failures.
+A switch that must ignore marked failures follows its alarm as that would be without them.
 """
 
 from __future__ import annotations
+
+from collections.abc import Mapping
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.ledger import (
     EVERY,
     AlarmLedger,
+    AlarmProgress,
     SwitchHold,
+    TrackedAlarm,
     WatchedRule,
 )
+from ssgovern.capabilities.telemetry.alarms.readings import IntervalData
 from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.collector.alarms.watching import AlarmRules, PlacedSwitch
 
@@ -38,7 +43,18 @@ def _alarm_of(switch: PlacedSwitch, rules: AlarmRules) -> tuple[str, str] | None
     return (EVERY, name) if any(key[::2] == (namespace, name) for key in rules.alarms) else None
 
 
-def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
+def _progress(
+    alarm: TrackedAlarm, data: Mapping[str, IntervalData], *, marked: bool | None
+) -> AlarmProgress:
+    """Return the state of an alarm for the switches whose field `marked` has this value."""
+    if marked is None:
+        marked = alarm.namespace in data and alarm.service in data[alarm.namespace].marking
+    return alarm.progress if marked else alarm.unmarked or alarm.progress
+
+
+def update_holds(
+    ledger: AlarmLedger, rules: AlarmRules, data: Mapping[str, IntervalData], now_ms: int
+) -> None:
     """Record in the ledger which switches are being kept on by firing alarms.
 
     A switch names its alarm in the field `auto` of its rule. If that field has been removed, the
@@ -47,8 +63,8 @@ def update_holds(ledger: AlarmLedger, rules: AlarmRules, now_ms: int) -> None:
     firing = {
         (each.namespace, service, each.name, marked)
         for each in ledger.alarms
-        for marked, progress in ((True, each.progress), (False, each.unmarked or each.progress))
-        if progress.phase in ("firing", "clearing")
+        for marked in (True, False, None)
+        if _progress(each, data, marked=marked).phase in ("firing", "clearing")
         for service in (each.service, EVERY)
     }
     before = {(each.namespace, each.group, each.rule_id): each for each in ledger.holds}

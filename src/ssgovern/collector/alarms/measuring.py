@@ -13,7 +13,13 @@ from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData, Subject
 from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
-from ssgovern.capabilities.telemetry.answers import CallFigures, LatestSample, TelemetryAnswer
+from ssgovern.capabilities.telemetry.answers import (
+    OLD_MARKS,
+    OWN_MARKS,
+    CallFigures,
+    LatestSample,
+    TelemetryAnswer,
+)
 from ssgovern.collector.alarms.app_metrics import AppMetricReader, AskCollectors
 from ssgovern.collector.alarms.evaluator import Measurements
 from ssgovern.collector.alarms.held_samples import HeldSamples, sender_of
@@ -41,6 +47,8 @@ _CATCH_UP_STEP_MS = 60_000
 """An evaluator that is behind reads applications' metrics only at this distance. Each such rule
 takes several queries, so reading every missed interval would put a busy collector further behind.
 """
+_MARKING_MS = 3_600_000
+"""A marked failure of 0.9.0 keeps those of its service from switches for this long."""
 _PLACEMENT_MS = 120_000
 """A service counts as running on a machine for this long after its last sample."""
 
@@ -61,7 +69,8 @@ async def measure(
     conditions: dict[str, dict[AlarmCondition, set[str]]] = defaultdict(lambda: defaultdict(set))
     for (namespace, service, _), rule in rules.in_force(starts_ms[0]):
         conditions[namespace][readings.without_threshold(rule.when)].add(service)
-    for (namespace, service, _), rule in rules.for_switches(starts_ms[0]).items():
+    for_switches = rules.for_switches(starts_ms[0])
+    for (namespace, service, _), rule in for_switches.items():
         conditions[namespace][readings.without_threshold(rule.when)].add(service)
     held = {} if held is None else held
     for namespace in held.keys() - conditions.keys():
@@ -90,6 +99,8 @@ async def measure(
                     await measurer.add_app_metrics(
                         {k: e for k, e in needed.items() if k.metric in STATS}
                     )
+                if start_ms == starts_ms[-1] and any(key[0] == namespace for key in for_switches):
+                    await measurer.add_marking()
                 problems |= dict.fromkeys(measurer.problems)
                 limits_hit |= dict.fromkeys(measurer.limits_hit)
             if any(each.metric == readings.STUCK for each in needed):
@@ -201,6 +212,17 @@ class _IntervalMeasurer:
                 for each in (each for each in parts if each.name):
                     found[service, each.name].append(each)
         return dict(found)
+
+    async def add_marking(self) -> None:
+        """Find the services that have lately marked failures, unless a process of 0.9.0 has."""
+        own, old = [
+            await self._query(queries.SignsQuery, _MARKING_MS, sign=sign, is_summed=True)
+            for sign in (OWN_MARKS, OLD_MARKS)
+        ]
+        if not old.missing:
+            self._interval.marking = {it.service for it in own.signs} - {
+                it.service for it in old.signs
+            }
 
     async def add_logs(self, needed: Collection[AlarmCondition]) -> None:
         for window_s in {s for when in needed for s in (STEP_S, readings.windows_s(when)[0])}:

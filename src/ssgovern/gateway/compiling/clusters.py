@@ -26,7 +26,7 @@ from ssgovern.model import Instance
 from ssgovern.model.hosts import Address, without_brackets
 from ssgovern.model.instance import version_of
 from ssgovern.sdk.calls.plans import DEFAULT_CALL, DEFAULT_EJECTION, Destination
-from ssgovern.sdk.calls.records.counts import MARK_HEADER
+from ssgovern.sdk.calls.records.counts import MARK, MARK_HEADER
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.selection.balancing import NEAR_INSTANCES_MIN, WARMUP_FLOOR, Upstream
 from ssgovern.sdk.calls.selection.routing import LaneMap
@@ -40,16 +40,8 @@ _UNLIMITED = 1 << 30
 _HEAVIEST = 10_000
 """Envoy's weights are whole numbers, whose sum must fit 32 bits."""
 MARKED_RESPONSE: Resource = {"name": MARK_HEADER, "present_match": True}
+_MARKED_BY_DEFAULT: Resource = {"name": MARK_HEADER, "string_match": {"exact": MARK}}
 _FAILED_RESPONSE: Resource = {"name": ":status", "range_match": {"start": 500, "end": 600}}
-_FAILED_OR_MARKED: Resource = {
-    "or_match": {
-        "rules": [
-            {"http_response_headers_match": {"headers": [each]}}
-            for each in (_FAILED_RESPONSE, MARKED_RESPONSE)
-        ]
-    }
-}
-"""It replaces Envoy's own test of a response, which also reads gRPC's status."""
 _HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 _SOCKET_MATCH = "envoy.transport_socket_match"
 _TLS_PARAMETERS = {
@@ -113,7 +105,7 @@ class ServiceClusters:
         fields = settings(call, balance, breaker)
         # A new name makes a new cluster, so no request reaches an instance before its TLS settings.
         secured = [self._server_names] * bool(self._server_names)
-        marked = ["marked"] * bool(breaker.failure.marked)
+        marked = [] if breaker.failure.is_marked_by_default else [bool(breaker.failure.marked)]
         identity = digest(selector, balance.near, call.connections, fields, *secured, *marked)
         name = f"{statistics_name(self._service)}_{identity}"
         if name in self.clusters:
@@ -158,8 +150,14 @@ class ServiceClusters:
             },
             explicit_http_config={version: {}},
         )
-        if breaker.failure.marked and not is_grpc:
-            options["outlier_detection"] = {"error_matcher": _FAILED_OR_MARKED}
+        # A matcher replaces Envoy's own test of a response, which also reads gRPC's status.
+        if (breaker.failure.marked or breaker.failure.is_marked_by_default) and not is_grpc:
+            headers = (
+                _FAILED_RESPONSE,
+                MARKED_RESPONSE if breaker.failure.marked else _MARKED_BY_DEFAULT,
+            )
+            rules = [{"http_response_headers_match": {"headers": [header]}} for header in headers]
+            options["outlier_detection"] = {"error_matcher": {"or_match": {"rules": rules}}}
         return {_HTTP_OPTIONS: options}
 
     def _server_name(self, instance: Instance) -> str:

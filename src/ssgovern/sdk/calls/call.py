@@ -164,8 +164,8 @@ class GovernedCall(LimitedRequest):
         "_inherited",
         "_is_ended",
         "_is_loading",
-        "_is_marked",
         "_is_traced_elsewhere",
+        "_mark",
         "_own_deadline_s",
         "_parent",
         "_permit",
@@ -242,7 +242,7 @@ class GovernedCall(LimitedRequest):
         self._retry_after_s = 0.0
         self._error = self._version = self._traceparent = ""
         self._is_ended = self._is_loading = self._has_rare_headers = False
-        self._is_traced_elsewhere = self._is_marked = False
+        self._is_traced_elsewhere, self._mark = False, ""
         self.ticket = self.refusal = self.mirror = self.timeout_s = self._waits_s = None
         self._circuit = self._stalled = self._streaming_from = None
 
@@ -578,9 +578,9 @@ class GovernedCall(LimitedRequest):
     # --- after an attempt ------------------------------------------------------------------
 
     def answered(
-        self, status: int, retry_after: str | None = None, *, is_marked: bool = False
+        self, status: int, retry_after: str | None = None, *, mark: str = ""
     ) -> float | None:
-        """Report a response: its status, its header `Retry-After`, and whether it is marked.
+        """Report a response: its status, and its headers `Retry-After` and `ssg-failed`.
 
         Return the seconds to wait before calling `retry`, or None if the call is not retried.
         """
@@ -590,8 +590,8 @@ class GovernedCall(LimitedRequest):
             target.usual_s += (runtime.clock() - self._attempt_s - target.usual_s) / 8.0
             if self.upstream.distrust > 0:
                 self.upstream.distrust -= 1
-        self._is_marked = is_marked
-        if status in target.plain_statuses and not is_marked:
+        self._mark = mark
+        if status in target.plain_statuses and not mark:
             # Breakers and retries ignore this status, so skip the lock and let `end` record it.
             self._status = status
             return None
@@ -652,7 +652,7 @@ class GovernedCall(LimitedRequest):
                 self.refusal = self._without_instance(found)
                 return
             self._status, self._error, self.mirror = 0, "", None
-            self._retry_after_s, self._is_marked = 0.0, False
+            self._retry_after_s, self._mark = 0.0, ""
             self._start_attempt(
                 target.pool_of(found, self._plan, now_s).pick(facts), NO_PERMIT, now_s
             )
@@ -701,7 +701,7 @@ class GovernedCall(LimitedRequest):
         if report is not None and not target.is_outside:
             error = self._error if self.refusal is None else "unsent"
             call = target.name, facts.method, self._route
-            report(contexts.CallOutcome(*call, self._status, error, self._is_marked))
+            report(contexts.CallOutcome(*call, self._status, error, bool(self._mark)))
 
     def _end_unanswered(self, now_s: float) -> int:
         """End a call that was refused, failed or was cancelled; return its status class."""
@@ -741,13 +741,13 @@ class GovernedCall(LimitedRequest):
             circuit, self._circuit = self._circuit, None
             if circuit is not None:
                 group = circuit.group
-                failed = group.is_failure(status, error, is_marked=self._is_marked)
+                failed = group.is_failure(status, error, self._mark)
                 took_s = now_s - self._attempt_s
                 if took_s < FAIR_ATTEMPT_S and self._is_cut_short(error, now_s):
                     circuit.abandon(self._permit)
                 else:
                     circuit.record(self._permit, failed or took_s > group.slow_s, now_s)
-            is_named = self._is_marked and "marked" in self._plan.retry.on
+            is_named = self._mark and "marked" in self._plan.retry.on
             if not is_answered and (error or is_named or status in self._plan.retry_statuses):
                 pause_s = self._maybe_plan_retry(now_s)
                 if pause_s is not None:
@@ -788,7 +788,7 @@ class GovernedCall(LimitedRequest):
             elif is_cut_short or error == "cancelled":
                 circuit.abandon(permit)
             else:
-                failed = group.is_failure(status, error, is_marked=self._is_marked)
+                failed = group.is_failure(status, error, self._mark)
                 circuit.record(permit, failed, now_s)
 
     def _is_cut_short(self, error: str, now_s: float) -> bool:
@@ -905,7 +905,7 @@ class GovernedCall(LimitedRequest):
             self._target.name,
             self._route,
             facts.method,
-            marked(outcome_class) if self._is_marked else outcome_class,
+            marked(outcome_class) if self._mark else outcome_class,
             facts.lane,
             self._version,
             side,
@@ -913,7 +913,7 @@ class GovernedCall(LimitedRequest):
 
     def _count_attempt(self, now_s: float) -> None:
         outcome_class = STATUS_CLASSES.get(self._status, self._unanswered_class)
-        if self._is_marked:
+        if self._mark:
             outcome_class = marked(outcome_class)
         key = self._facts.caller, self._target.name, self.upstream.id, self._version, outcome_class
         self._runtime.counts.add_attempt(key, now_s - self._attempt_s)

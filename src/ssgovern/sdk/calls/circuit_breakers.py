@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from math import inf
 
+from ssgovern.sdk.calls.records.counts import MARK
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.matching import compile_match, compile_matched_pattern
 from ssgovern.sdk.rules.language.model import BreakerRule
@@ -223,11 +224,13 @@ class BreakerGroup:
     def __repr__(self) -> str:
         return f"<BreakerGroup {self.rule.id} open={list(self.opened)}>"
 
-    def is_failure(self, status: int, error: str, *, is_marked: bool) -> bool:
+    def is_failure(self, status: int, error: str, mark: str) -> bool:
         """Whether an outcome counts against the callee. `error` is empty for a response."""
         if error:
             return error in self.errors
-        return status in self.statuses or (is_marked and bool(self.rule.failure.marked))
+        if mark and self.rule.failure.marked:
+            return True
+        return status in self.statuses or (mark == MARK and self.rule.failure.is_marked_by_default)
 
     def configure(self, rule: BreakerRule) -> None:
         """Apply new settings. Circuits keep their counts and their state."""

@@ -162,7 +162,7 @@ class _AiohttpExchange(AsyncExchange[ClientResponse]):
         if deadlines.remove(task, None) is None:
             task.uncancel()
         self.status, self.retry_after = response.status, response.headers.get("retry-after")
-        self.is_marked = MARK_HEADER in response.headers
+        self.mark = response.headers.get(MARK_HEADER, "")
         return response
 
     def _aim(self, upstream: Upstream) -> None:

@@ -231,7 +231,7 @@ def _note(error: Exception, explanation: str) -> None:
 def _pause_after_answer(exchange: Exchange[Response], call: GovernedCall) -> float | None:
     if exchange.status is None:
         return None
-    return call.answered(exchange.status, exchange.retry_after, is_marked=exchange.is_marked)
+    return call.answered(exchange.status, exchange.retry_after, mark=exchange.mark)
 
 
 def _pause_after(

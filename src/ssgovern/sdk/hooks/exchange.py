@@ -51,8 +51,8 @@ class Exchange(LazyFacts, Generic[Response]):
     """The HTTP status of the last response; None if it is known only when a stream ends."""
     retry_after: str | None = None
     """The header `Retry-After` of the last response. Set with `status`."""
-    is_marked = False
-    """Whether the callee has marked the last response as failed. Set with `status`."""
+    mark = ""
+    """The header by which the callee has marked the last response as failed. Set with `status`."""
     may_stream = True
     """Whether the body of the last response may still be arriving.
 

@@ -220,7 +220,7 @@ class _HttpxExchange(Exchange[Any]):
         """Record what the head of an attempt's response says."""
         self.status = response.status_code
         self.retry_after = response.headers.get("retry-after") if response.is_error else None
-        self.is_marked = MARK_HEADER in response.headers
+        self.mark = response.headers.get(MARK_HEADER, "")
         version = response.extensions.get("http_version")
         if attempt.lease is not None and version == b"HTTP/2":
             self._setup.transports.keep_http2(attempt.lease)

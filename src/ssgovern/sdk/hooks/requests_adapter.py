@@ -156,7 +156,7 @@ class _RequestsExchange(BlockingExchange[requests.Response]):
             stream=bool(self._options.get("stream")),
         )
         self.status, self.retry_after = response.status_code, response.headers.get("retry-after")
-        self.is_marked = MARK_HEADER in response.headers
+        self.mark = response.headers.get(MARK_HEADER, "")
         return response
 
     def discard(self, response: requests.Response) -> None:

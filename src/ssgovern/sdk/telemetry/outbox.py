@@ -14,7 +14,7 @@ from collections import Counter, deque
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
-from ssgovern.sdk.calls.records.counts import CallSpan
+from ssgovern.sdk.calls.records.counts import MARKING_PREFIX, CallSpan
 from ssgovern.sdk.telemetry import limits, messages
 from ssgovern.sdk.telemetry.messages import CallKind, LoggedLine, Measurement
 from ssgovern.wire.pb import telemetry_pb2 as pb
@@ -197,7 +197,7 @@ class ReportOutbox:
     def _next_report(self) -> pb.TelemetryReport:
         self._sequence += 1
         report = pb.TelemetryReport(reporter=self._reporter, sequence=self._sequence)
-        report.marking = "sdk" if "ssgovern.failures" in sys.modules else ""
+        report.marking = f"{MARKING_PREFIX}sdk" if "ssgovern.failures" in sys.modules else ""
         cells = 0
         while self._intervals and cells < _CELLS_PER_REPORT:
             interval = self._intervals.pop(0)

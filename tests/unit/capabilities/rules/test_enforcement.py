@@ -461,6 +461,25 @@ def test_a_starter_enforces_a_rule_only_with_all_its_clients(
     assert outcome(*rule, callers=[starter("web", *stated)]) == expected
 
 
+@pytest.mark.parametrize(
+    ("failure", "stated", "marks", "expected"),
+    [
+        ("{}", ("marked-2",), {"marked"}, "enforced"),
+        ("{}", ("marked-2",), {"marked", "old-marks"}, "partly-enforced ignores-marks"),
+        ("{}", (), {"marked"}, "partly-enforced ignores-marks"),
+        ("{}", (), set(), "enforced"),
+        ("{marked: true}", (), {"marked", "old-marks"}, "enforced"),
+        ("{marked: false}", (), {"marked", "old-marks"}, "enforced"),
+    ],
+)
+def test_a_breaker_that_misses_marked_failures_is_partly_enforced(
+    failure: str, stated: tuple[str, ...], marks: set[str], expected: str
+) -> None:
+    """It misses them if the service or the caller is of the last release."""
+    given = {"callers": [starter("web", *_FULL, "marked", *stated)], "marks": frozenset(marks)}
+    assert outcome("breaker", f"{{failure: {failure}}}", **given) == expected
+
+
 def test_a_guarded_method_applies_the_limits_of_its_name() -> None:
     """Its limit needs no `at: caller`, and Dubbo in the same application changes nothing."""
     limit, web = ("limit", "{concurrency: 2}"), starter("web", *_FULL, "blocks", DUBBO_LANES)
@@ -478,7 +497,7 @@ def test_sentinel_does_not_stand_for_a_second_client() -> None:
     assert outcome(*_BREAKER, callers=[both], **given) == "partly-enforced sentinel-clients"
 
 
-def test_each_instance_needs_the_mode_or_sentinel() -> None:
+def test_each_instance_needs_the_current_starter_or_sentinel() -> None:
     """An upgraded instance stands for no other, and a gRPC limit stays with Sentinel."""
     new, old = starter("orders", *_FULL, "serves:10.0.0.1:80"), starter("orders", *KINDS)
     assert outcome(*PATH_LIMIT, followers=[new]) == "enforced"

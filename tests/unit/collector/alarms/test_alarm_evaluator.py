@@ -76,6 +76,7 @@ class AlarmWorld:
         self.results: list[SendResult] = []
         self.received: list[AlarmEvent] = []
         self.calls = 100
+        self.marking: set[str] = set()
         self.posted: list[Notice] = []
         self.noticed: list[str] = []
         self.changes: list[RecentChange] | None = []
@@ -165,6 +166,7 @@ class AlarmWorld:
         for start_ms, data in found.items():
             story = self.story[: (start_ms - START_MS) // 10_000 + 1]
             data["prod"].instances = {"orders": int(self.story[-1:] != "x")}
+            data["prod"].marking = self.marking
             for window_s in windows_s:
                 if letters := story[-window_s // 10 :].replace(" ", ""):
                     sides = {"xm": data["prod"].calls, "x": data["prod"].unmarked_calls}
@@ -442,11 +444,22 @@ def test_a_switch_follows_its_alarm(calm: str, later: str) -> None:
     assert (world.switched, world.ledger.holds) == ([True, False], [])
 
 
-@pytest.mark.parametrize(("field", "switched"), [("", []), (", marked: true", [True])])
-def test_marked_failures_turn_on_only_a_switch_that_asks(field: str, switched: list[bool]) -> None:
+@pytest.mark.parametrize(
+    ("field", "marking", "switched"),
+    [
+        ("", "orders", [True]),
+        ("", "other", []),
+        (", marked: true", "other", [True]),
+        (", marked: false", "orders", []),
+    ],
+)
+def test_marked_failures_turn_on_a_switch_unless_they_are_old_or_it_declines(
+    field: str, marking: str, switched: list[bool]
+) -> None:
     """The alarm fires either way. Other failures must still last for `for`, as they did before."""
     world, switch = AlarmWorld(), rule_of("switch", SWITCH.replace("30s", f"30s{field}"))
     world.switches = [PlacedSwitch("prod", "default", "orders", switch)]
+    world.marking = {marking}
     assert (world.play("mmmmmxxm"), world.switched) == (["firing"], switched)
     world.play("xxx")
     assert world.switched == [True]

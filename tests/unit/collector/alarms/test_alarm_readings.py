@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -20,6 +21,7 @@ from ssgovern.collector.alarms.measuring import measure
 from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.rules.language import alarm_conditions
+from ssgovern.sdk.rules.language.model import AlarmRule, SwitchRule
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 AT_MS = NOW_MS - 30_000
@@ -218,3 +220,36 @@ def test_documents_are_found_among_other_items(monkeypatch: pytest.MonkeyPatch) 
             pages.append(documents_page(site.registry, pb.AlarmDocumentsRequest(page_token=token)))
         items = [each.item for page in pages for each in page.documents]
         assert [(each.namespace, each.group, each.service) for each in items] == wanted
+
+
+def test_switches_trust_only_the_marks_that_a_current_service_reports(tmp_path: Path) -> None:
+    """One instance of the last release suffices to keep a service's marks from its switches."""
+    stores = Stores(tmp_path)
+    served = calls("web", [0.01], AT_MS, is_incoming=True, is_marked=True)
+    for service, marking in (("new", "2:a"), ("old", "a"), ("mixed", "2:a"), ("mixed", "a")):
+        stores.send("report", report(service, marking=marking, calls=[served]))
+    sent = calls("silent", [0.01], AT_MS, is_marked=True)
+    stores.send("report", report("web", marking="2:a", calls=[sent]))
+    alarm, switch = (
+        check_text(
+            f"{{kind: {kind}, service: new, rules: [{{name: a, {fields}}}]}}"
+        ).document.rules[0]
+        for kind, fields in (
+            ("alarm", "when: {metric: error-ratio, above: 5%}"),
+            ("switch", "auto: {alarm: a}"),
+        )
+    )
+    assert isinstance(alarm, AlarmRule)
+    assert isinstance(switch, SwitchRule)
+    placed = watching.PlacedSwitch("default", "default", "new", switch)
+    rules = watching.AlarmRules({("default", "new", "a"): alarm}, [placed])
+
+    async def ask(query: Any) -> Any:
+        return stores.ask(query)
+
+    async def nothing(*_: object) -> Any:
+        return {}
+
+    found = asyncio.run(measure(ask, nothing, nothing, nothing, rules, [NOW_MS]))
+    stores.close()
+    assert found.intervals[NOW_MS]["default"].marking == {"new"}

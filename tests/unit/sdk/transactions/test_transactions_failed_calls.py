@@ -96,7 +96,7 @@ async def test_a_marked_failure_counts_whatever_its_status(shop: Shop) -> None:
     async def buy() -> None:
         async with shop.registry.transaction():
             call = Ruled().begin("POST")
-            call.answered(200, is_marked=True)
+            call.answered(200, mark="2")
             call.end()
 
     with pytest.raises(Refused, match="200, marked as failed"):

@@ -181,6 +181,7 @@ class FollowedBreaker(_FollowedRule):
     errors: list[str]
     slower_than_s: float | None
     marked: bool = Field(description="whether a response with the header ssg-failed is a failure")
+    marked_by_default: bool = Field(description="whether one with `ssg-failed: 2` is, even so")
     ratio: float | None
     of_at_least: int
     within_s: float

@@ -241,6 +241,7 @@ def _breaker(rule: model.BreakerRule) -> bodies.FollowedBreaker:
         errors=[*rule.failure.errors],
         slower_than_s=rule.failure.slower_than_s,
         marked=bool(rule.failure.marked),
+        marked_by_default=rule.failure.is_marked_by_default,
         ratio=rule.open_when.ratio,
         of_at_least=rule.open_when.of_at_least,
         within_s=rule.open_when.within_s,

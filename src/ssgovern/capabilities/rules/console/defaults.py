@@ -1,4 +1,4 @@
-"""What a form adds to a new rule: a name, and the safe choices. Pure."""
+"""What a form adds to a new rule: a name. Pure."""
 
 from __future__ import annotations
 
@@ -6,9 +6,6 @@ from collections.abc import Mapping
 from typing import Any
 
 from ssgovern.sdk.rules.language.roles import checksum
-
-FIRST_TEXTS = {"breaker": {"marked": "true"}}
-"""The texts of a new rule's form that differ from the defaults of the language."""
 
 
 def of_new_rule(kind: str, given: Mapping[str, Any]) -> dict[str, Any]:

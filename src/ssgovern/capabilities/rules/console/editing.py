@@ -116,11 +116,10 @@ async def editor(site: Site, call: ConsoleCall) -> Response:
             data = _data_of(call, present.version)
             rule, count = _rule_at(call, data, position) | _hosts_of(data), len(written_rules(data))
         given = {} if position else _first_texts(call.query)
-        first = given if position else {**defaults.FIRST_TEXTS.get(name.kind, {}), **given}
         values |= {
             "position": position,
             "groups": await form_view.shown_groups(
-                call.renderer, queries, name, rule, first, shares_hosts=count > 1
+                call.renderer, queries, name, rule, given, shares_hosts=count > 1
             ),
             "not_shown": [e for e in forms.not_shown(FORMS[name.kind], rule) if e != "on"],
             "is_filled": bool(rule or given),

@@ -118,7 +118,7 @@ _LAYOUTS: Mapping[str, tuple[RuleField, ...]] = {
         RuleField("opens", ("level",), "choice", "instance"),
         RuleField("ratio", ("open-when", "ratio"), example="50%"),
         RuleField("pause", ("open-for",), example="5s"),
-        RuleField("marked", ("failure", "marked"), "flag", "false"),
+        RuleField("marked", ("failure", "marked"), "flag", "true"),
         *_REQUESTS,
         *_group(
             "failures",

@@ -53,8 +53,8 @@ class ServiceEvidence:
     """The Dubbo interfaces in the rules whose application the nodes do not know."""
     lacks_interfaces: bool = False
     """Whether no Dubbo interface is known to belong to the service."""
-    has_marked_failures: bool = False
-    """Whether it has lately marked a call as failed. It is read only for breakers that care."""
+    marks: frozenset[str] = frozenset()
+    """The signs of the failures that it has lately marked. Read only for breakers that care."""
 
     @property
     def is_dubbo(self) -> bool:

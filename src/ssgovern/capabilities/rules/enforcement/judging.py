@@ -20,13 +20,14 @@ from ssgovern.capabilities.rules.enforcement.evidence import (
 from ssgovern.capabilities.rules.enforcement.of_ejection import unprotected
 from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessStatus, named
 from ssgovern.capabilities.rules.java import dubbo
+from ssgovern.capabilities.telemetry.answers import OLD_MARKS
 from ssgovern.model import DEFAULT_GROUP, Instance
 from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.sdk.rules.enforcers import reports
 from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
 from ssgovern.sdk.rules.enforcers.envoy import ENVOY
 from ssgovern.sdk.rules.enforcers.grpc import GRPC
-from ssgovern.sdk.rules.enforcers.sdk import MARKS, SDK, features_of
+from ssgovern.sdk.rules.enforcers.sdk import DEFAULT_MARKS, MARKS, SDK, features_of
 from ssgovern.sdk.rules.enforcers.starter import (
     BASIC_STARTER,
     CLOSABLE_GAPS,
@@ -79,8 +80,8 @@ def process_statuses(
         if isinstance(rule, BreakerRule) and (unable := without_ejection(rule, evidence)):
             overruled = {ProcessStatus(each.process) for each in unable}
             found = [each for each in found if each not in overruled] + unable
-        if found and evidence.has_marked_failures and overlooks_marks(rule):
-            found.append(ProcessStatus("", "ignores-marks", evidence.service))
+        if evidence.marks and isinstance(rule, BreakerRule) and rule.failure.is_marked_by_default:
+            found = _of_marks(found, evidence)
         is_absent = not (evidence.instances or document.service == EVERY_SERVICE)
         is_for_sentinel = isinstance(rule, LimitRule | BreakerRule | SwitchRule)
         if not found and is_absent and is_for_sentinel and evidence.group != DEFAULT_GROUP:
@@ -102,11 +103,16 @@ def process_statuses(
     return found or [ProcessStatus("", "no-instances")]
 
 
-def overlooks_marks(rule: Rule) -> bool:
-    """Whether a rule is a breaker on failed responses that says nothing about marked ones."""
-    return (
-        isinstance(rule, BreakerRule) and rule.failure.marked is None and bool(rule.failure.status)
-    )
+def _of_marks(found: list[ProcessStatus], evidence: ServiceEvidence) -> list[ProcessStatus]:
+    """Lower the statuses of the callers whose breaker misses the service's marked failures."""
+    callers = () if OLD_MARKS in evidence.marks else evidence.followers
+    counting = {name_of(client) for client in callers if DEFAULT_MARKS in client.features}
+    return [
+        status
+        if status.cause or status.process in counting
+        else ProcessStatus(status.process, "ignores-marks", evidence.service)
+        for status in found
+    ]
 
 
 def proxies_calling(evidence: ServiceEvidence) -> list[Subscriber]:

@@ -14,7 +14,6 @@ from dataclasses import replace
 
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, interfaces_in
 from ssgovern.capabilities.rules.enforcement.judging import (
-    overlooks_marks,
     process_statuses,
     proxies_calling,
     sentinel_items,
@@ -27,6 +26,7 @@ from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.java.interfaces import is_unmapped, lacks_interfaces
 from ssgovern.capabilities.rules.java.items import JavaName
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
+from ssgovern.capabilities.telemetry.answers import OLD_MARKS
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -75,7 +75,7 @@ class RuleSurvey:
         self._mappings: dict[str, set[str]] = {}
         self._providers: dict[str, set[str]] = {}
         self._consumers: dict[str, dict[str, str]] | None = None
-        self._marked: set[str] | None = None
+        self._marked: dict[str, set[str]] = {}
 
     async def of_service(self, service: str) -> list[RuleStatus]:
         """Return the statuses of the stored rules that apply to a service, or to `*`."""
@@ -231,8 +231,9 @@ class RuleSurvey:
             with suppress(PermissionDeniedError):
                 in_force = await self._store.in_force(key.service, self._now_s, documents)
                 evidence = replace(evidence, in_force=in_force)
-        if instances and any(map(overlooks_marks, evidence.rules.breakers)):
-            evidence = replace(evidence, has_marked_failures=key.service in await self._marking())
+        if instances and any(rule.failure.is_marked_by_default for rule in evidence.rules.breakers):
+            signs = [it for it in ("marked", OLD_MARKS) if key.service in await self._marking(it)]
+            evidence = replace(evidence, marks=frozenset(signs))
         items = sentinel_items([rule for each in documents for rule in each.rules], evidence)
         readers = {each: await self._readers(each) for each in sorted(items)}
         evidence = replace(evidence, readers=readers)
@@ -304,18 +305,18 @@ class RuleSurvey:
                     found.setdefault(each["counted_by"], {})[each["resource"]] = refused
         return found
 
-    async def _marking(self) -> set[str]:
-        """Return the services with marked failures in the last hour, as far as that is known."""
-        if self._marked is None:
-            self._marked = set()
+    async def _marking(self, sign: str) -> set[str]:
+        """Return the services with a sign of marks in the last hour, as far as that is known."""
+        if sign not in self._marked:
+            self._marked[sign] = set()
             with suppress(SsGovernError, TimeoutError):
                 async with asyncio.timeout(self._patience_s / 4):
                     answer = await self._ask_telemetry(
-                        "signs", sign="marked", since="1h", is_summed=True
+                        "signs", sign=sign, since="1h", is_summed=True
                     )
                 signs = json.loads(answer.answer_json)["signs"]
-                self._marked = {service for _, service, *_ in signs}
-        return self._marked
+                self._marked[sign] = {service for _, service, *_ in signs}
+        return self._marked[sign]
 
     async def _ask_telemetry(
         self, kind: str, **fields: object

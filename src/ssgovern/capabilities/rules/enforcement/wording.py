@@ -211,8 +211,10 @@ CAUSES = {
             "{detail} 有被标记的失败（例如以状态码 200 应答的异常），而此熔断器不计入它们",
         ),
         Text(
-            "Set `failure: {{marked: true}}` to count them, or `false` to keep ignoring them",
-            "请设置 `failure: {{marked: true}}` 以计入它们，或设为 `false` 以继续忽略",
+            "Run the current starter or SDK in the service and its callers. Until then, set"
+            " `failure: {{marked: true}}` to count them, or `false` to keep ignoring them",
+            "请让该服务及其调用方使用当前版本的 starter 或 SDK。在此之前，可设置"
+            " `failure: {{marked: true}}` 以计入它们，或设为 `false` 以继续忽略",
         ),
     ),
     "blind-to-marks": ShortfallCause(

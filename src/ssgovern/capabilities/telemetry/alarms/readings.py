@@ -88,6 +88,8 @@ class IntervalData:
     """For each `on` and window in seconds, the calls as the callee and as its callers saw them."""
     unmarked_calls: CallWindows = field(default_factory=dict)
     """Like `calls`, for the conditions that count a marked failure by its status."""
+    marking: Collection[str] = ()
+    """The services whose marked failures turn a switch on, unless its rule says otherwise."""
     of_rules: dict[str, list[SampleSeries]] = field(default_factory=dict)
     rule_counts: dict[int, list[RuleCounts]] = field(default_factory=dict)
     """For each window in seconds, the calls that rules have passed and refused."""

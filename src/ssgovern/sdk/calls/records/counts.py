@@ -38,6 +38,10 @@ refused it. `REFUSED` means that another rule refused or answered it.
 MARKED = 10
 """Added to the class of a response below 500 that its service has marked as failed."""
 MARK_HEADER = "ssg-failed"
+MARK = "2"
+"""The header's value. A service of 0.9.0 sends 1, and may also mark its callers' mistakes."""
+MARKING_PREFIX = f"{MARK}:"
+"""Begins the field `marking` in the reports of a process that sends `MARK`."""
 CLOSED_STATUS = 499
 """The status of a gRPC stream that its caller has closed."""
 NOT_MODIFIED = 304

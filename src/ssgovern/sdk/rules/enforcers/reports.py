@@ -14,7 +14,7 @@ from zlib import crc32
 from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
 from ssgovern.sdk.rules.enforcers.envoy import ENVOY
 from ssgovern.sdk.rules.enforcers.grpc import GRPC
-from ssgovern.sdk.rules.enforcers.sdk import KNOWN_FEATURES, MARKS, SDK
+from ssgovern.sdk.rules.enforcers.sdk import DEFAULT_MARKS, KNOWN_FEATURES, MARKS, SDK
 from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
 from ssgovern.sdk.rules.enforcers.starter import (
     BASIC_STARTER,
@@ -46,7 +46,7 @@ _PROXIES = {"gateway": "is:envoy", "sidecar": "is:envoy", "grpc": "is:grpc"}
 REPORTED_BY_SDK = ("is:sdk", *KNOWN_FEATURES)
 POLLER = "polls"
 """The feature of every polling program."""
-_STATED_FEATURES = ("lane", "switch", "route", "call", MARKS)
+_STATED_FEATURES = ("lane", "switch", "route", "call", MARKS, DEFAULT_MARKS)
 _POLLER_DETAIL = re.compile(r"(off|no-timeouts|no-retries):[!-~]{1,48}")
 _NAMED = re.compile(r"(beside:[\w+]{1,48}|no-fallback):(.+)")
 _PLACE = re.compile(r"serves:(.+):([0-9]{1,5})")

@@ -42,7 +42,16 @@ _NEWER_FIELDS = {
 """A name here lets a publish warn of older clients. Without one, they report a rejection later."""
 MARKS = "marked"
 """The feature of a client whose breakers and retries can count marked failures."""
-KNOWN_FEATURES = (*TRAFFIC_KINDS, *_NEWER_FIELDS, "concurrency-0", "path-template", MARKS)
+DEFAULT_MARKS = "marked-2"
+"""The feature of a client whose breakers count marked failures unless their rule forbids it."""
+KNOWN_FEATURES = (
+    *TRAFFIC_KINDS,
+    *_NEWER_FIELDS,
+    "concurrency-0",
+    "path-template",
+    MARKS,
+    DEFAULT_MARKS,
+)
 """The features that this release can read."""
 
 

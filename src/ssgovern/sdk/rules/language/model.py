@@ -239,7 +239,12 @@ class FailureTest:
     errors: tuple[str, ...] = ("connect", "timeout", "reset")
     slower_than_s: float | None = None
     marked: bool | None = None
-    """Whether marked failures count. None ignores them too, but the rule's status then warns."""
+    """Whether marked failures count, whatever marked them. For None, see below."""
+
+    @property
+    def is_marked_by_default(self) -> bool:
+        """Whether a marked failure counts as a status 500 does, unless 0.9.0 has marked it."""
+        return self.marked is None and ("5xx" in self.status or "500" in self.status)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -291,8 +296,8 @@ class AutoSwitch:
 
     alarm: str
     off_after_s: float = 60.0
-    marked: bool = False
-    """Whether marked failures may turn the switch on."""
+    marked: bool | None = None
+    """Whether marked failures may turn the switch on. With None, all but those of 0.9.0 may."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,4 +1,4 @@
-# the starter obeys these rules with ssgovern.mode=full. An application that keeps Sentinel instead obeys them once its data sources read the group SENTINEL_GROUP: APPLICATION-flow-rules and the like, or in a Spring Cloud Gateway APPLICATION-gw-flow and APPLICATION-gw-api-group; see rules check --java
+# the starter obeys these rules. An application that keeps Sentinel instead obeys them once its data sources read the group SENTINEL_GROUP: APPLICATION-flow-rules and the like, or in a Spring Cloud Gateway APPLICATION-gw-flow and APPLICATION-gw-api-group; see rules check --java
 # a resource with {name} or * now covers every path that fits; in Spring it covers only the route of that name, and no path that a more specific route serves
 # limitApp became 'caller', which only governed callers send, in the header ssg-caller
 # rule 4 (GET:http://stock/items/**): the limit has no warm-up: see balance.warmup in a call rule

@@ -27,8 +27,10 @@ public final class Callee {
   /** A moving average of the time until a response. It is an estimate, so races do no harm. */
   volatile double usualS = 0.125;
 
+  /** The target that was listed last. */
+  volatile Target listed = Target.UNKNOWN;
+
   private volatile Map<String, Upstream> upstreams = Collections.emptyMap();
-  private volatile Target listed = Target.UNKNOWN;
   private volatile Guard.Plan planned;
   private volatile double anyRestsUntilS = Double.NEGATIVE_INFINITY;
   private boolean hadList;

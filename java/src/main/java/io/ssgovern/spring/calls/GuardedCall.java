@@ -50,7 +50,7 @@ public final class GuardedCall {
   private long servicePermit;
   private Circuit ofMethod;
   private long methodPermit;
-  private boolean isMarked;
+  private String mark;
   private boolean isEnded;
 
   /** {@code route} is the path's template, or empty if the client does not know it. */
@@ -139,9 +139,9 @@ public final class GuardedCall {
     }
   }
 
-  /** Ends a call whose callee may have marked its response as failed. */
-  synchronized void end(int status, String error, boolean marked) {
-    isMarked = marked;
+  /** Ends a call whose callee may have marked its response as failed. The mark may be null. */
+  synchronized void end(int status, String error, String mark) {
+    this.mark = mark;
     end(status, error);
   }
 
@@ -320,7 +320,7 @@ public final class GuardedCall {
     if (!isSlow && "cancelled".equals(error)) {
       circuit.abandon(permit);
     } else {
-      circuit.record(permit, isSlow || rule.isFailure(status, error, isMarked), nowS);
+      circuit.record(permit, isSlow || rule.isFailure(status, error, mark), nowS);
     }
   }
 

@@ -2,6 +2,7 @@ package io.ssgovern.spring.clients;
 
 import feign.Capability;
 import feign.InvocationHandlerFactory;
+import feign.Target;
 import io.ssgovern.spring.DefaultFeignFallback;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Method;
@@ -25,19 +26,28 @@ public final class DefaultFeignFallbacks implements Capability {
 
   @Override
   public InvocationHandlerFactory enrich(InvocationHandlerFactory factory) {
-    // Not a condition, which would miss the bean of a later auto-configuration.
-    if (beans.getBeanNamesForType(DefaultFeignFallback.class, true, false).length == 0) {
+    if (!exists(beans)) {
       return factory;
     }
     return (target, methods) -> {
       InvocationHandler own = factory.create(target, methods);
-      FeignClient client =
-          AnnotatedElementUtils.findMergedAnnotation(target.type(), FeignClient.class);
-      boolean hasFallback =
-          client != null
-              && (client.fallback() != void.class || client.fallbackFactory() != void.class);
-      return hasFallback ? own : (proxy, method, given) -> invoke(own, proxy, method, given);
+      return isDeclaredBy(target)
+          ? own
+          : (proxy, method, given) -> invoke(own, proxy, method, given);
     };
+  }
+
+  /** Not a condition, which would miss the bean of a later auto-configuration. */
+  static boolean exists(ListableBeanFactory beans) {
+    return beans.getBeanNamesForType(DefaultFeignFallback.class, true, false).length > 0;
+  }
+
+  /** Whether a client names a fallback of its own. */
+  static boolean isDeclaredBy(Target<?> target) {
+    FeignClient client =
+        AnnotatedElementUtils.findMergedAnnotation(target.type(), FeignClient.class);
+    return client != null
+        && (client.fallback() != void.class || client.fallbackFactory() != void.class);
   }
 
   private Object invoke(InvocationHandler own, Object proxy, Method method, Object[] given)

@@ -28,6 +28,12 @@ public class FeignConfiguration {
     FeignExternalCalls ssGovernFeignExternalCalls(Follower follower) {
       return new FeignExternalCalls(follower);
     }
+
+    /** The last, so that it wraps the others, which must see the response and not an exception. */
+    @Bean
+    FeignMarkedResponses ssGovernFeignMarkedResponses(ListableBeanFactory beans) {
+      return new FeignMarkedResponses(beans);
+    }
   }
 
   @Configuration(proxyBeanMethods = false)

@@ -18,7 +18,11 @@ public class FeignFallbacks extends CircuitBreakerFactory<Object, ConfigBuilder<
         /** A client without a fallback keeps its exceptions. */
         @Override
         public <T> T run(Supplier<T> work) {
-          return work.get();
+          try {
+            return work.get();
+          } catch (RuntimeException e) {
+            throw FeignFallbacks.<RuntimeException>unchecked(unwrapped(e));
+          }
         }
 
         @Override
@@ -26,7 +30,7 @@ public class FeignFallbacks extends CircuitBreakerFactory<Object, ConfigBuilder<
           try {
             return work.get();
           } catch (RuntimeException e) {
-            return fallback.apply(e);
+            return run(() -> fallback.apply(unwrapped(e)));
           }
         }
       };
@@ -44,6 +48,22 @@ public class FeignFallbacks extends CircuitBreakerFactory<Object, ConfigBuilder<
   @Override
   public void configureDefault(Function<String, Object> configuration) {
     throw unconfigurable();
+  }
+
+  /** Returns the checked exception that Spring has wrapped to pass it through a breaker. */
+  private static Throwable unwrapped(RuntimeException thrown) {
+    StackTraceElement[] frames = thrown.getStackTrace();
+    boolean isWrapper =
+        thrown.getCause() != null
+            && frames.length > 0
+            && frames[0].getClassName().endsWith(".FeignCircuitBreakerInvocationHandler");
+    return isWrapper ? thrown.getCause() : thrown;
+  }
+
+  /** The client's proxy then checks that its method declares the exception, as it does in Feign. */
+  @SuppressWarnings("unchecked")
+  private static <E extends Throwable> E unchecked(Throwable thrown) throws E {
+    throw (E) thrown;
   }
 
   private static UnsupportedOperationException unconfigurable() {

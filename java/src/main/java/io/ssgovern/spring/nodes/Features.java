@@ -29,7 +29,16 @@ public final class Features {
   Features(Runnable onChange) {
     this.onChange = onChange;
     Collections.addAll(
-        words, "lane", "switch", "route", "call", "timeouts", "retries", "marked", FULL);
+        words,
+        "lane",
+        "switch",
+        "route",
+        "call",
+        "timeouts",
+        "retries",
+        "marked",
+        "marked-2",
+        FULL);
   }
 
   /** Reports that this process has a feature. */

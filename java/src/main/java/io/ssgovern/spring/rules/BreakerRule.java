@@ -8,11 +8,14 @@ import java.util.function.Predicate;
 
 /** A rule that stops the calls to a failing instance, method or service. */
 public final class BreakerRule {
+  /** The value of a mark. A service of 0.9.0 sends 1, and may also mark its callers' mistakes. */
+  public static final String MARK = "2";
+
   private static final String EJECTION =
       "{'id':'default#ejection','level':'instance','status':['5xx'],"
           + "'errors':['connect','timeout','reset'],'in_a_row':5,'ratio':0.5,'of_at_least':20,"
           + "'within_s':10,'open_for_s':5,'longest_s':60,'probe_calls':1,'probe_every_s':2,"
-          + "'never_more_than':0.5}";
+          + "'never_more_than':0.5,'marked_by_default':true}";
 
   /** The SDK's breaker for calls that match no rule of the level instance. */
   public static final BreakerRule DEFAULT_EJECTION =
@@ -47,7 +50,8 @@ public final class BreakerRule {
 
   private final BitSet statuses = new BitSet();
   private final List<String> errors;
-  private final boolean countsMarked;
+  private final boolean countsAnyMark;
+  private final boolean countsMark;
 
   /** Reads a breaker from the answer of {@code pollServices}. */
   public BreakerRule(Json rule) {
@@ -60,7 +64,8 @@ public final class BreakerRule {
       statuses.set(first, first + (each.endsWith("xx") ? 100 : 1));
     }
     errors = rule.get("errors").list(Json::text);
-    countsMarked = rule.flag("marked");
+    countsAnyMark = rule.flag("marked");
+    countsMark = rule.flag("marked_by_default");
     slowS = rule.number("slower_than_s", Double.POSITIVE_INFINITY);
     inRow = rule.number("in_a_row", Double.POSITIVE_INFINITY);
     ratio = rule.number("ratio", Double.POSITIVE_INFINITY);
@@ -75,10 +80,10 @@ public final class BreakerRule {
     refusal = new Refusal("breaker", id, Answer.read(rule.get("answer")), rule.text("fallback"));
   }
 
-  /** Whether an outcome is a failure. The error is null if there was a response. */
-  public boolean isFailure(int status, String error, boolean isMarked) {
+  /** Whether an outcome is a failure. The error and the mark are null if there was none. */
+  public boolean isFailure(int status, String error, String mark) {
     return error == null
-        ? statuses.get(status) || isMarked && countsMarked
+        ? statuses.get(status) || countsAnyMark && mark != null || countsMark && MARK.equals(mark)
         : errors.contains("refused".equals(error) ? "connect" : error);
   }
 }

@@ -1,5 +1,6 @@
 package io.ssgovern.spring.servers;
 
+import io.ssgovern.spring.rules.BreakerRule;
 import io.ssgovern.spring.settings.Settings;
 import io.ssgovern.spring.settings.StartupException;
 import java.beans.PropertyDescriptor;
@@ -7,6 +8,7 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.util.Arrays;
 import java.util.Collections;
+import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
@@ -36,7 +38,9 @@ final class FailurePolicy {
   /** Equal in processes that mark the same failures; empty if this one marks none. */
   final String digest;
 
-  private final ExceptionClasses exceptions;
+  /** Whether each class in the application's lists is a failure. */
+  private final Map<String, Boolean> listed = new HashMap<>();
+
   private final List<Predicate<Object>> results;
 
   FailurePolicy(Environment environment) {
@@ -44,14 +48,17 @@ final class FailurePolicy {
     Set<String> recorded = isOn ? classes(environment, "record") : Collections.emptySet();
     Set<String> ignored = isOn ? classes(environment, "ignore") : Collections.emptySet();
     Set<String> tests = isOn ? listed(environment, "results") : Collections.emptySet();
-    exceptions = new ExceptionClasses(recorded, ignored);
+    recorded.forEach(name -> listed.put(name, true));
+    ignored.forEach(name -> listed.put(name, false));
     results = tests.stream().map(FailurePolicy::resultTest).collect(Collectors.toList());
     String all = Arrays.asList(recorded, ignored, tests).toString().replace(" ", "");
-    digest = isOn ? Integer.toHexString(all.hashCode()) : "";
+    digest = isOn ? BreakerRule.MARK + ":" + Integer.toHexString(all.hashCode()) : "";
   }
 
-  boolean isFailure(Throwable thrown) {
-    return !digest.isEmpty() && !HttpHook.hasLeft(thrown) && exceptions.isFailure(thrown);
+  boolean isFailure(Throwable thrown, boolean isCommitted) {
+    return !digest.isEmpty()
+        && FailureOrigins.isFailure(
+            thrown, cause -> FailureOrigins.nearest(listed, cause), isCommitted);
   }
 
   boolean judgesResults() {

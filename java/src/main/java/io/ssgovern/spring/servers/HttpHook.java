@@ -4,10 +4,12 @@ import io.ssgovern.spring.CallRefusedException;
 import io.ssgovern.spring.calls.Attempts;
 import io.ssgovern.spring.nodes.Follower;
 import io.ssgovern.spring.registry.Registrar;
+import io.ssgovern.spring.rules.BreakerRule;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.settings.Libraries;
 import java.util.function.BiConsumer;
+import java.util.function.BooleanSupplier;
 import java.util.regex.Pattern;
 import org.springframework.boot.context.properties.bind.Binder;
 import org.springframework.core.env.Environment;
@@ -20,12 +22,6 @@ abstract class HttpHook extends ServerHook {
   /** The request's attribute with the pattern of its handler, in Spring MVC. */
   static final String SERVLET_PATTERN =
       "org.springframework.web.servlet.HandlerMapping.bestMatchingPattern";
-
-  /** The exceptions by which servers report that the caller has closed its connection. */
-  private static final Pattern LEFT =
-      Pattern.compile(
-          "[\\w.]*(ClientAbort|AsyncRequestNotUsable|Eof|Aborted|ClosedChannel)Exception"
-              + "|java[.]io[.]IOException: (Broken pipe|Connection reset by peer)");
 
   /** Null without Actuator. */
   private final Pattern management;
@@ -75,22 +71,17 @@ abstract class HttpHook extends ServerHook {
   }
 
   /** Lets a request mark its failures. A gateway counts its own, but shows them to no user. */
-  final void markFailures(IncomingRequest incoming, BiConsumer<String, String> setHeader) {
-    incoming.markBy(failures, isGateway ? () -> {} : () -> setHeader.accept(Attempts.MARK, "1"));
+  final void markFailures(
+      IncomingRequest incoming, BooleanSupplier isCommitted, BiConsumer<String, String> setHeader) {
+    incoming.markBy(
+        failures,
+        isCommitted,
+        isGateway ? () -> {} : () -> setHeader.accept(Attempts.MARK, BreakerRule.MARK));
   }
 
   /** Returns the route of a request for which Spring has matched a pattern; otherwise null. */
   static String routeOf(String contextPath, Object pattern) {
     // Static files and many gateways match every path.
     return pattern == null || "/**".equals(pattern.toString()) ? null : contextPath + pattern;
-  }
-
-  /** Returns the status of a request whose handler has thrown; 0 if its caller has left. */
-  static int statusAfter(Throwable thrown, boolean isCommitted, int status) {
-    return !hasLeft(thrown) ? 500 : isCommitted ? status : 0;
-  }
-
-  static boolean hasLeft(Throwable thrown) {
-    return thrown != null && LEFT.matcher(thrown.toString()).lookingAt();
   }
 }

@@ -4,6 +4,7 @@ import io.ssgovern.spring.calls.CallContext;
 import io.ssgovern.spring.calls.GuardedCall;
 import io.ssgovern.spring.records.ServedCall;
 import io.ssgovern.spring.rules.Refusal;
+import java.util.function.BooleanSupplier;
 import java.util.function.UnaryOperator;
 
 /** One incoming request, with its lane, its way through the limits, and its record. */
@@ -21,7 +22,9 @@ public final class IncomingRequest {
 
   private final ServedCall record;
   private volatile Throwable thrown;
+  private volatile boolean hasClientLeft;
   private FailurePolicy policy;
+  private BooleanSupplier isCommitted;
   private Runnable onMark;
 
   IncomingRequest(CallContext context, GuardedCall guarded, ServedCall record) {
@@ -36,20 +39,28 @@ public final class IncomingRequest {
   }
 
   /** Marks the request's failures from now on. {@code setHeader} shows one to the caller. */
-  void markBy(FailurePolicy failures, Runnable setHeader) {
+  void markBy(FailurePolicy failures, BooleanSupplier isCommitted, Runnable setHeader) {
+    this.isCommitted = isCommitted;
     policy = failures;
     onMark = setHeader;
   }
 
   /** Notes what the handler has thrown, even if it gets an answer. Null stands for nothing. */
   public void raised(Throwable failure) {
-    if (failure != null) {
+    // An exception handler that answers a client which has left causes further exceptions.
+    if (failure != null && !hasClientLeft) {
+      hasClientLeft = FailureOrigins.hasClientLeft(failure);
       thrown = failure;
       record.raised(failure);
-      if (policy != null && policy.isFailure(failure)) {
+      if (policy != null && policy.isFailure(failure, isCommitted.getAsBoolean())) {
         mark();
       }
     }
+  }
+
+  /** Returns the status to count after an exception that got no answer; 0 if the client left. */
+  int statusAfterException(boolean isCommitted, int status) {
+    return !hasClientLeft ? 500 : isCommitted ? status : 0;
   }
 
   /** Notes what the handler has returned. */

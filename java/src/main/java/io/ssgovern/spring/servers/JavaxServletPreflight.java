@@ -31,10 +31,12 @@ final class JavaxServletPreflight extends HttpServletRequestWrapper {
       ClassUtils.hasMethod(HttpServletRequest.class, "getHttpServletMapping");
 
   private final Map<String, String> headers;
+  private final Map<String, String[]> parameters;
 
   private JavaxServletPreflight(HttpServletRequest refused) {
     super(refused);
     headers = Preflights.headersFor(refused.getMethod(), refused::getHeader);
+    parameters = Preflights.parametersOf(refused.getQueryString());
   }
 
   /** Whether a request is a preflight that reaches no handler. */
@@ -108,17 +110,17 @@ final class JavaxServletPreflight extends HttpServletRequestWrapper {
 
   @Override
   public String getParameter(String name) {
-    return null;
+    return parameters.containsKey(name) ? parameters.get(name)[0] : null;
   }
 
   @Override
   public String[] getParameterValues(String name) {
-    return null;
+    return parameters.get(name);
   }
 
   @Override
   public Map<String, String[]> getParameterMap() {
-    return Collections.emptyMap();
+    return parameters;
   }
 
   @Override

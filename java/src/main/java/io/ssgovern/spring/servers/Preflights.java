@@ -1,10 +1,12 @@
 package io.ssgovern.spring.servers;
 
+import io.ssgovern.spring.rules.Facts;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.TreeMap;
 import java.util.function.UnaryOperator;
 import org.apache.commons.logging.LogFactory;
+import org.springframework.util.StringUtils;
 
 /**
  * Keeps limits from breaking CORS. Mirrors the SDK's {@code hooks/cors.py}.
@@ -46,6 +48,17 @@ final class Preflights {
     }
     headers.put(METHOD, method);
     return headers;
+  }
+
+  /** Returns the parameters of a query, which may be null. A mapping may depend on them. */
+  static Map<String, String[]> parametersOf(String query) {
+    Map<String, String[]> parameters = new LinkedHashMap<>();
+    for (String pair : StringUtils.tokenizeToStringArray(query, "&")) {
+      String[] parts = pair.replace('+', ' ').split("=", 2);
+      String[] value = {parts.length == 1 ? "" : Facts.unquote(parts[1])};
+      parameters.merge(Facts.unquote(parts[0]), value, StringUtils::concatenateStringArrays);
+    }
+    return parameters;
   }
 
   /** Returns the headers that a refusal gets from the response to its preflight. */

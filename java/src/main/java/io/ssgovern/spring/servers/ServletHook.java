@@ -53,7 +53,7 @@ final class ServletHook extends HttpHook implements Filter {
     IncomingRequest incoming =
         arrive(message, request.getContextPath(), ServletPreflight.isFree(request));
     request.setAttribute(IncomingRequest.ATTRIBUTE, incoming);
-    markFailures(incoming, response::setHeader);
+    markFailures(incoming, response::isCommitted, response::setHeader);
     Ending ending = new Ending(incoming, request, response);
     CallContext before = CallContextHolder.swap(CallableLanes.follow(request, incoming.context));
     try {
@@ -111,7 +111,7 @@ final class ServletHook extends HttpHook implements Filter {
 
     void fail(Throwable thrown) {
       incoming.raised(thrown);
-      end(statusAfter(thrown, response.isCommitted(), response.getStatus()));
+      end(incoming.statusAfterException(response.isCommitted(), response.getStatus()));
     }
 
     void end(int status) {

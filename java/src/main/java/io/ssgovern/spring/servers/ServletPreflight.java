@@ -26,10 +26,12 @@ import java.util.Map;
 /** A refused servlet request, which appears as its own preflight. See {@link Preflights}. */
 final class ServletPreflight extends HttpServletRequestWrapper {
   private final Map<String, String> headers;
+  private final Map<String, String[]> parameters;
 
   private ServletPreflight(HttpServletRequest refused) {
     super(refused);
     headers = Preflights.headersFor(refused.getMethod(), refused::getHeader);
+    parameters = Preflights.parametersOf(refused.getQueryString());
   }
 
   /** Whether a request is a preflight that reaches no handler. */
@@ -102,17 +104,17 @@ final class ServletPreflight extends HttpServletRequestWrapper {
 
   @Override
   public String getParameter(String name) {
-    return null;
+    return parameters.containsKey(name) ? parameters.get(name)[0] : null;
   }
 
   @Override
   public String[] getParameterValues(String name) {
-    return null;
+    return parameters.get(name);
   }
 
   @Override
   public Map<String, String[]> getParameterMap() {
-    return Collections.emptyMap();
+    return parameters;
   }
 
   @Override

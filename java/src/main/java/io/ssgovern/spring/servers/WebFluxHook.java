@@ -56,7 +56,9 @@ final class WebFluxHook extends HttpHook implements WebFilter {
     boolean isFree = Preflights.isPreflight(message.method, request.getHeaders()::getFirst);
     IncomingRequest incoming = arrive(message, request.getPath().contextPath().value(), isFree);
     exchange.getAttributes().put(IncomingRequest.ATTRIBUTE, incoming);
-    markFailures(incoming, (name, value) -> setHeader(exchange.getResponse(), name, value));
+    ServerHttpResponse response = exchange.getResponse();
+    markFailures(
+        incoming, response::isCommitted, (name, value) -> setHeader(response, name, value));
     GuardedCall call = incoming.guarded;
     if ("websocket".equalsIgnoreCase(request.getHeaders().getUpgrade())) {
       // A WebSocket's session is no latency, so only its handshake counts.
@@ -66,7 +68,6 @@ final class WebFluxHook extends HttpHook implements WebFilter {
         call == null
             ? Mono.defer(() -> chain.filter(exchange))
             : Waits.reactive(call).then(Mono.defer(() -> serve(call, exchange, chain)));
-    ServerHttpResponse response = exchange.getResponse();
     return served
         .doOnSuccess(none -> count(incoming, exchange, statusOf(response)))
         .doOnCancel(
@@ -87,7 +88,7 @@ final class WebFluxHook extends HttpHook implements WebFilter {
     incoming.raised(thrown);
     ServerHttpResponse response = exchange.getResponse();
     if (response.isCommitted()) {
-      count(incoming, exchange, statusAfter(thrown, true, statusOf(response)));
+      count(incoming, exchange, incoming.statusAfterException(true, statusOf(response)));
     } else {
       // The exception handlers, which choose the status, run after all filters.
       countAtCommit(incoming, exchange);

@@ -202,6 +202,7 @@ class BalancerTest extends Fixture {
             "full",
             "lane",
             "marked",
+            "marked-2",
             "retries",
             "route",
             "spring-gateway",

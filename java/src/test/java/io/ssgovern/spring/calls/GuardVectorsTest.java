@@ -105,7 +105,7 @@ class GuardVectorsTest {
 
     private static String report(Attempts call, Json step) {
       Map<String, String> headers =
-          Collections.singletonMap(Attempts.MARK, step.flag("is_marked") ? "1" : null);
+          Collections.singletonMap(Attempts.MARK, Facts.present(step.text("mark")));
       long pauseMs =
           step.get("outcome").value instanceof String
               ? call.failed(step.text("outcome"), true)

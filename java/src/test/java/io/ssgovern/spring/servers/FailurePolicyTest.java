@@ -2,11 +2,13 @@ package io.ssgovern.spring.servers;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.catchThrowable;
 import static org.junit.jupiter.api.Assumptions.assumeFalse;
 
 import feign.FeignException;
 import feign.Request;
 import feign.Response;
+import feign.codec.DecodeException;
 import io.ssgovern.spring.CallRefusedException;
 import io.ssgovern.spring.settings.StartupException;
 import jakarta.servlet.ServletException;
@@ -17,22 +19,31 @@ import java.sql.SQLException;
 import java.util.Collections;
 import java.util.HashMap;
 import java.util.concurrent.CompletionException;
+import java.util.function.Predicate;
 import java.util.stream.Stream;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.params.ParameterizedTest;
 import org.junit.jupiter.params.provider.CsvSource;
 import org.springframework.beans.BeanUtils;
+import org.springframework.beans.BeansException;
+import org.springframework.beans.MutablePropertyValues;
 import org.springframework.beans.TypeMismatchException;
 import org.springframework.boot.SpringBootVersion;
+import org.springframework.core.codec.DecodingException;
 import org.springframework.dao.DataAccessResourceFailureException;
+import org.springframework.dao.DataIntegrityViolationException;
 import org.springframework.dao.DuplicateKeyException;
 import org.springframework.http.HttpStatus;
 import org.springframework.http.ResponseEntity;
 import org.springframework.http.converter.HttpMessageNotReadableException;
+import org.springframework.http.converter.HttpMessageNotWritableException;
 import org.springframework.mock.env.MockEnvironment;
 import org.springframework.mock.http.MockHttpInputMessage;
+import org.springframework.validation.DataBinder;
 import org.springframework.web.client.HttpClientErrorException;
 import org.springframework.web.client.HttpServerErrorException;
+import org.springframework.web.client.RestClientException;
+import org.springframework.web.context.request.async.AsyncRequestTimeoutException;
 import org.springframework.web.server.ResponseStatusException;
 import org.springframework.web.server.ServerWebInputException;
 
@@ -74,6 +85,10 @@ class FailurePolicyTest {
     return new FailurePolicy(environment);
   }
 
+  private static Predicate<Throwable> failing(FailurePolicy policy) {
+    return thrown -> policy.isFailure(thrown, false);
+  }
+
   private static FeignException feign(int status) {
     Request request =
         Request.create(Request.HttpMethod.GET, "/", Collections.emptyMap(), null, null, null);
@@ -102,15 +117,15 @@ class FailurePolicyTest {
                 feign(503),
                 withStatus(HttpServerErrorException.class, HttpStatus.BAD_GATEWAY),
                 withStatus(ResponseStatusException.class, HttpStatus.SERVICE_UNAVAILABLE)))
-        .allMatch(policy()::isFailure)
-        .noneMatch(policy("enabled=false")::isFailure);
+        .allMatch(failing(policy()))
+        .noneMatch(failing(policy("enabled=false")));
   }
 
   @Test
   void wrappedErrorsAreFailures() {
     assumeFalse(SpringBootVersion.getVersion().startsWith("2."));
     assertThat(Stream.<Throwable>of(new ServletException(new StackOverflowError())))
-        .allMatch(policy()::isFailure);
+        .allMatch(failing(policy()));
   }
 
   @Test
@@ -130,7 +145,60 @@ class FailurePolicyTest {
                 feign(429),
                 new CallRefusedException("refused", "limit", "rule"),
                 new IOException("Broken pipe")))
-        .noneMatch(policy()::isFailure);
+        .noneMatch(failing(policy()));
+  }
+
+  @Test
+  void unreadableTextFailsOnlyInCalls() {
+    Exception unreadable =
+        new HttpMessageNotReadableException("", null, new MockHttpInputMessage(new byte[0]));
+    Request request = feign(200).request();
+    assertThat(
+            Stream.of(
+                new RestClientException("", unreadable),
+                new DecodeException(200, "", request, unreadable),
+                feign(200)))
+        .allMatch(failing(policy()));
+    assertThat(
+            Stream.of(
+                unreadable,
+                new DecodingException(""),
+                new DecodeException(200, "500 is the code", request, new Rejected(null)),
+                withStatus(ResponseStatusException.class, HttpStatus.OK)))
+        .noneMatch(failing(policy()));
+  }
+
+  @Test
+  void closedConnectionFailsOnlyInCalls() {
+    IOException closed = new IOException("Connection reset by peer");
+    assertThat(
+            Stream.of(
+                new RestClientException("", closed),
+                new DataAccessResourceFailureException("", closed),
+                new Rejected(closed)))
+        .allMatch(failing(policy()));
+    assertThat(policy().isFailure(new HttpMessageNotWritableException("", closed), true)).isFalse();
+  }
+
+  @ParameterizedTest
+  @CsvSource({"23505,0,false", "23000,1062,false", "23000,1,false", "23000,1048,true", ",0,true"})
+  void onlyDuplicateKeysAreNoFailuresAmongViolations(String state, int code, boolean isFailure) {
+    Exception thrown = new DataIntegrityViolationException("", new SQLException("", state, code));
+    assertThat(policy().isFailure(thrown, false)).isEqualTo(isFailure);
+  }
+
+  @Test
+  void timeoutFailsOnlyBeforeTheResponseBegins() {
+    assertThat(policy().isFailure(new AsyncRequestTimeoutException(), false)).isTrue();
+    assertThat(policy().isFailure(new AsyncRequestTimeoutException(), true)).isFalse();
+  }
+
+  @Test
+  void malformedParameterNameIsTheCallersMistake() {
+    MutablePropertyValues given = new MutablePropertyValues().add("empty[x]", "1");
+    Throwable thrown = catchThrowable(() -> new DataBinder(new Ajax(0)).bind(given));
+    assertThat(thrown).isInstanceOf(BeansException.class);
+    assertThat(policy().isFailure(thrown, false)).isFalse();
   }
 
   @Test
@@ -138,9 +206,9 @@ class FailurePolicyTest {
     FailurePolicy policy =
         policy(
             "record=java.lang.RuntimeException", "ignore=java.io.IOException," + OWN + ".Rejected");
-    assertThat(policy.isFailure(new DuplicateKeyException("taken"))).isTrue();
-    assertThat(policy.isFailure(new ConnectException())).isFalse();
-    assertThat(policy.isFailure(new Rejected(new SQLException()))).isFalse();
+    assertThat(failing(policy).test(new DuplicateKeyException("taken"))).isTrue();
+    assertThat(failing(policy).test(new ConnectException())).isFalse();
+    assertThat(failing(policy).test(new Rejected(new SQLException()))).isFalse();
   }
 
   @Test
