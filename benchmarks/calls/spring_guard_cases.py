@@ -1,4 +1,4 @@
-"""The Spring starter with `ssgovern.mode=full`, beside Sentinel and Nacos's starters.
+"""The Spring starter, beside Sentinel and Nacos's starters.
 
 All applications are the same code, and use the same node. Each has one core.
 """
@@ -121,8 +121,7 @@ async def _shop(
 
 def _of_starter(*ports: int) -> list[str]:
     servers = ",".join(f"{HOST}:{each}" for each in ports)
-    story = "ssgovern.mode=full", "spring.config.import=ssgovern:shop.yaml"
-    return [f"ssgovern.server={servers}", *story]
+    return [f"ssgovern.server={servers}", "spring.config.import=ssgovern:shop.yaml"]
 
 
 def _of_alibaba(port: int, *, has_sentinel: bool) -> list[str]:

@@ -1,6 +1,6 @@
 """What a Spring application with the starter holds and sends, in any version of the starter.
 
-It runs in the mode `full`, imports its items, and names all its callees in its first poll. A real
+It imports its items, and names all its callees in its first poll. A real
 application adds each callee at its first call.
 """
 

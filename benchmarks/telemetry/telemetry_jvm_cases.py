@@ -125,7 +125,6 @@ async def _jvm(
         "server.port": port,
         "server.tomcat.max-keep-alive-requests": -1,
         "ssgovern.server": f"{HOST}:{site.http_port}",
-        "ssgovern.mode": "full",
         "ssgovern.report.enabled": str(name == _WITH_STARTER).lower(),
     }
     # A compiler's thread that ends would take its CPU time out of `_working_s`.

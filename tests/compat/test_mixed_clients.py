@@ -56,7 +56,7 @@ class Company:
         home = self.spring.site.path / f"home-{len(self.spring.programs)}"
         of_kind = {
             "nacos": [f"spring.cloud.nacos.discovery.metadata.version={version}"],
-            "starter": [f"spring.application.version={version}", "ssgovern.mode=full"],
+            "starter": [f"spring.application.version={version}"],
         }
         return self.spring.spring(
             [f"-Duser.home={home}", "-cp", f"{built}/classes:{built}/lib/*", "com.shop.Mixed"],

@@ -54,7 +54,6 @@ def moved(request: pytest.FixtureRequest) -> Iterator[Moved]:
             "spring.config.import=ssgovern:routes.json?as=text,optional:nacos:moved.yaml",
             "spring.cloud.nacos.password=hunter2",
             "feign.sentinel.enabled=true",
-            "ssgovern.mode=full",
             f"rocketmq.name-server=127.0.0.1:{port}",
             "rocketmq.producer.group=moved",
             "rocketmq.producer.send-message-timeout=60000",

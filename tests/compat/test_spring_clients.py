@@ -206,7 +206,7 @@ def test_variables_connect_it_and_its_token_file_can_be_replaced() -> None:
         first = token_with(site.env, "leaf", "default default/clients register")
         (file := site.path / "token").write_text(first)
         site.env |= {"SS_GOVERN_TOKEN": "", "SS_GOVERN_TOKEN_FILE": str(file)}
-        program = spring.probe("boot2", "Clients", "ssgovern.mode=full", "ssgovern.ttl=3s")
+        program = spring.probe("boot2", "Clients", "ssgovern.ttl=3s")
         site.env |= {"SS_GOVERN_TOKEN": admin, "SS_GOVERN_TOKEN_FILE": ""}
         program.registered()
         file.write_text(token_with(site.env, "leaf"))
@@ -248,9 +248,7 @@ def test_a_shared_limit_outlives_each_node(tmp_path: Path) -> None:
             asyncio.run(until_whole())
             rule = "{rate: 1/d, shared: true, by: 'header:x-user'}"
             spring.site.apply(f"{{kind: limit, service: clients, rules: [{rule}]}}", options="")
-            programs = [
-                spring.probe("boot2", "Clients", "ssgovern.mode=full", servers) for _ in "12"
-            ]
+            programs = [spring.probe("boot2", "Clients", servers) for _ in "12"]
             for each in programs:
                 each.registered()
             for node in cluster.nodes.values():

@@ -62,7 +62,7 @@ class Shop:
         spring.token = granted_token(
             self.site.env,
             "stock",
-            *documented_needs("reference/spring-basic-mode", "stock"),
+            *documented_needs("guides/traffic/sentinel-with-starter", "stock"),
             *documented_needs("guides/traffic/sentinel-and-dubbo", "stock"),
             *("--uses=seata", f"--dubbo-group={dubbo_group}"),
         )
@@ -101,7 +101,7 @@ class Shop:
             *("spring.application.name=stock", f"spring.application.version={version}"),
             "management.endpoints.web.exposure.include=*",
             "management.endpoint.health.show-details=always",
-            *("ssgovern.auto-setup=true", "ssgovern.group=shop"),
+            "ssgovern.group=shop",
             *(
                 f"spring.cloud.nacos.server-addr={nacos}",
                 "spring.config.import=nacos:stock.yaml?group=shop",

@@ -5,6 +5,7 @@ from __future__ import annotations
 import itertools
 import json
 import re
+import socket
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -22,7 +23,7 @@ from test_spring_reporting import Watched, becomes
 
 pytestmark = [needs_spring, pytest.mark.timeout(1800)]
 
-_FULL = "ssgovern.mode=full", "ssgovern.report.interval=1s"
+_OFTEN = "ssgovern.report.interval=1s"
 _BY_CODE = "ssgovern.failures.results=probe.Members.R.code == 500"
 _FAULTS = "database", "code", "cast", "stock"
 _NO_FAULTS = "login", "password", "input"
@@ -50,7 +51,7 @@ def watched(running: Watched) -> Iterator[Watched]:
 
 def members(watched: Watched, name: str, *settings: str, on: str = "boot3 Members") -> Program:
     release, main = on.split()
-    return watched.spring.probe(release, main, *_FULL, f"spring.application.name={name}", *settings)
+    return watched.spring.probe(release, main, _OFTEN, f"spring.application.name={name}", *settings)
 
 
 def answer(watched: Watched, program: Program, path: str) -> tuple[int, str, bool]:
@@ -80,6 +81,84 @@ def test_only_faults_are_marked_and_counted(watched: Watched, release: str, main
     becomes(errors, {"marked", *thrown})
 
 
+_OF_REQUESTS = "/page", "/page?number=x", "/form?tags%5Bx%5D=1"
+_IS_FAILURE = {
+    "bug": True,
+    "rejection": False,
+    "jpa-duplicate": False,
+    "jpa-missing": False,
+    "jpa-null": True,
+    "jpa-table": True,
+    "mybatis-duplicate": False,
+    "mybatis-null": True,
+    "mybatis-table": True,
+    **{
+        f"{client}-{response}": response != "404"
+        for client in ("template", "webclient")
+        for response in ("unreadable", "html", "404", "500")
+    },
+}
+"""What the probe Origins does in the application, in a database and in a call."""
+
+
+def origins(watched: Watched, release: str, main: str) -> tuple[str, Program]:
+    name = f"{main}-{release}".lower()
+    settings = ["spring.jpa.mapping-resources=member.xml", "feign.sentinel.enabled=true"]
+    if main == "Origins":
+        settings.append("spring.main.sources=probe.OriginsInServlets")
+    return name, members(watched, name, *settings, on=f"{release} {main}").registered()
+
+
+@pytest.mark.parametrize("main", ["Origins", "FluxOrigins"])
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_failure_is_classified_by_where_it_arose(
+    watched: Watched, release: str, main: str
+) -> None:
+    """Every request throws. Only the faults of the service and of its dependencies are marked."""
+    name, app = origins(watched, release, main)
+    assert answer(watched, app, "/later/jpa-first") == (200, '{"mail":"ann"}', False)
+    expected = dict.fromkeys(_OF_REQUESTS, False)
+    for way in ("now", "later") if main == "Origins" else ("later",):
+        expected |= {f"/{way}/{action}": fails for action, fails in _IS_FAILURE.items()}
+    if main == "Origins":
+        expected |= {f"/feign/{it}": it != "404" for it in ("unreadable", "html", "404", "500")}
+    answers = {path: answer(watched, app, path) for path in expected}
+    assert {path: text for path, (_, text, _) in answers.items() if "thrown" not in text} == {}
+    assert {path: is_marked for path, (*_, is_marked) in answers.items()} == expected, answers
+    unreadable = watched.http.post(f"http://127.0.0.1:{app.port}/body", json={"count": "many"})
+    assert ("thrown" in unreadable.text, "ssg-failed" in unreadable.headers) == (True, False)
+
+    counts = {"/large": (3, 0)}
+    for _ in range(3):
+        with socket.create_connection(("127.0.0.1", app.port), timeout=60) as leaving:
+            leaving.sendall(b"GET /large HTTP/1.1\r\nHost: origins\r\n\r\n")
+            assert leaving.recv(12) == b"HTTP/1.1 200"
+    if main == "Origins":
+        assert answer(watched, app, "/events") == (200, "data:hello\n\n", False)
+        counts["/events"] = 1, 0
+
+    def of_writing() -> dict[str, object]:
+        routes = watched.counts("route", service=name, side="callee")
+        return {route: routes.get(f"GET {route}") for route in counts}
+
+    becomes(of_writing, counts)
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_feigns_fallback_reads_a_marked_response(watched: Watched, release: str) -> None:
+    """A client without a fallback decodes it, and a checked exception keeps its type in both."""
+    _, app = origins(watched, release, "Origins")
+    bug, teapot = '{"thrown":"IllegalStateException"}', '{"thrown":"Teapot"}'
+    expected = {
+        "/spared/now/bug": f"spare 200 {bug}",
+        "/spared/now/rejection": '{"thrown":"IllegalArgumentException"}',
+        "/plain/bug": bug,
+        "/feign/418": teapot,
+        "/spared/callee/418": teapot,
+    }
+    assert {path: answer(watched, app, path)[1] for path in expected} == expected
+
+
 def test_the_way_back_marks_nothing(watched: Watched) -> None:
     """With `failures.enabled=false`, a call counts by its status, as it did in 0.8.0."""
     app = members(watched, "unmarked", _BY_CODE, "ssgovern.failures.enabled=false").registered()
@@ -91,18 +170,18 @@ def test_the_way_back_marks_nothing(watched: Watched) -> None:
     ("release", "main"), [*((e, "Edge") for e in RELEASES), ("boot3", "MvcEdge")]
 )
 def test_a_gateway_obeys_the_mark_and_removes_it(watched: Watched, release: str, main: str) -> None:
-    """Its breaker counts marked failures only if the rule says so, and its status tells."""
+    """Its breaker counts marked failures, unless the rule declines."""
     spring, name = watched.spring, f"behind-{main}-{release}".lower()
     app = members(watched, name)
-    edge = spring.probe(release, main, *_FULL, *route_to_stock(release, main, name))
+    edge = spring.probe(release, main, _OFTEN, *route_to_stock(release, main, name))
     app.registered()
     wait_until(lambda: get(edge.port, "/login")[0] == 200, edge.said, START_S)
     rule = "{name: b, level: service, open-when: {in-a-row: 3}, open-for: 1m%s}"
     document = f"{{kind: breaker, service: {name}, rules: [{rule}]}}"
-    spring.site.apply(document % "")
+    spring.site.apply(document % ", failure: {marked: false}")
     assert {answer(watched, edge, "/database") for _ in range(9)} == {(200, '{"code":500}', False)}
-    becomes(lambda: "this breaker ignores them" in spring.site.run(f"rules followers {name}"), True)
-    assert "#b: enforced" in spring.site.apply(document % ", failure: {marked: true}")
+    becomes(lambda: watched.counts("status", service=name, side="callee").get("marked"), (9, 9))
+    assert "#b: enforced" in spring.site.apply(document % "")
     assert {get(edge.port, "/password")[0] for _ in range(9)} == {200}
     assert [get(edge.port, "/database")[0] for _ in range(4)] == [200, 200, 200, 503]
 
@@ -113,7 +192,7 @@ def test_an_imported_limit_on_a_route_holds_and_blames_no_service(watched: Watch
     route = [
         e.replace("id=limited", "id=shop-route") for e in route_to_stock("boot3", "Edge", "limited")
     ]
-    app, edge = members(watched, "limited"), spring.probe("boot3", "Edge", *_FULL, *route)
+    app, edge = members(watched, "limited"), spring.probe("boot3", "Edge", _OFTEN, *route)
     app.registered()
     wait_until(lambda: get(edge.port, "/login")[0] == 200, edge.said, START_S)
     flow = {"resource": "shop-route", "resourceMode": 0, "count": 3, "intervalSec": 3600}
@@ -171,7 +250,7 @@ def test_breakers_alarms_and_rollouts_see_faults_and_only_faults(watched: Watche
     def alarms_of_flaky(kind: str) -> str:
         return "\n".join(e for e in site.run(f"alarms {kind}").splitlines() if "flaky" in e)
 
-    first, caller = start("v1"), spring.probe("boot3", "Clients", *_FULL)
+    first, caller = start("v1"), spring.probe("boot3", "Clients", _OFTEN)
     first.registered()
     with users(caller.registered()) as statuses:
         said, second = roll_out("v2")

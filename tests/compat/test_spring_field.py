@@ -30,7 +30,6 @@ _ENCRYPTED = {
     8: "ENC(cP1BiyaaG5sih5e1hjuR3j2jJHtFxAydIO9Zs8/D4rsb5DRHfoTEipHOVSZ31ZmW)",
 }
 _EVERYWHERE = (
-    "ssgovern.mode=full",
     "ssgovern.cache-dir=",
     "jasypt.encryptor.password=example",
     "management.endpoints.web.exposure.include=*",

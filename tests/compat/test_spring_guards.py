@@ -1,4 +1,4 @@
-"""With `ssgovern.mode=full`, Spring's servers and clients obey limits and breakers."""
+"""Spring's servers and clients obey limits and breakers."""
 
 from __future__ import annotations
 
@@ -36,7 +36,6 @@ from support.waiting import wait_until
 
 pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 
-FULL = "ssgovern.mode=full"
 _BREAKER = "level: service, open-when: {in-a-row: 2}, open-for: 1h, longest: 1h"
 _TEAPOT = "answer: {status: 418, body: teapot}"
 _FACTORIES = {"boot2": "HttpComponents", "boot3": "Reactor", "boot4": "Simple Jdk Reactor"}
@@ -166,7 +165,7 @@ def requests_are_limited(stage: Stage, program: Program) -> None:
 @pytest.mark.parametrize("release", RELEASES)
 def test_a_servlet_application_obeys(stage: Stage, release: str) -> None:
     """All its clients count together, and a client that passes the guard lowers the status."""
-    program = stage.spring.probe(release, "Clients", FULL, having="actuator").registered()
+    program = stage.spring.probe(release, "Clients", having="actuator").registered()
     clients = ["feign", "web", "template", *["rest"] * (release != "boot2")]
     assert get(program.port, "/tried/feign/200") == (200, "200")
     clients_share_a_limit(stage, program, clients)
@@ -186,15 +185,12 @@ def test_a_servlet_application_obeys(stage: Stage, release: str) -> None:
     assert " ERROR " not in program.said()
 
 
-def test_without_the_mode_no_limit_acts(stage: Stage) -> None:
-    """An upgrade changes no call, and the status names the setting."""
-    program = stage.spring.probe("boot3", "Clients", "ssgovern.timeouts-and-retries=true")
-    assert get(program.registered().port, "/tried/feign/200") == (200, "200")
-    stage.publish("flaky.limit", "at: caller, concurrency: 0")
-    stage.publish("clients.limit", "concurrency: 0")
-    assert stage.call(program, "/tried/web/200") == (200, "200", 1)
-    for service in ("flaky", "clients"):
-        stage.has_status(service, "not-enforced basic-mode")
+def test_a_setting_that_would_ignore_rules_stops_the_start(stage: Stage) -> None:
+    """The application names the upgrade step, and never registers."""
+    program = stage.spring.probe("boot3", "Clients", "ssgovern.mode=basic")
+    assert program.process.wait(START_S) != 0
+    assert "Run `ss-govern doctor` while the old version runs" in program.said()
+    assert ": registered " not in program.said()
 
 
 @pytest.mark.parametrize(("release", "main"), _GATEWAYS)
@@ -203,7 +199,7 @@ def test_a_gateway_obeys(stage: Stage, release: str, main: str) -> None:
     own, route = main.lower(), route_to_stock(release, main, "flaky")
     stage.spring.site.env["JAVA_TOOL_OPTIONS"] = "-Dreactor.netty.ioWorkerCount=1"
     header = f"{routes_of(release, main)}[0].filters[0]=AddResponseHeader=x-route,1"
-    program = stage.spring.probe(release, main, FULL, *route, header)
+    program = stage.spring.probe(release, main, *route, header)
     del stage.spring.site.env["JAVA_TOOL_OPTIONS"]
     assert stage.call(program.registered(), "/200") == (200, "200", 1)
     for title, at in (f"{own}.limit", "callee"), ("flaky.limit", "gateway"):
@@ -239,7 +235,7 @@ def test_only_the_start_of_a_websocket_is_a_call(stage: Stage) -> None:
     httpx.put(f"{url}/chat/instances/a", json=listed, timeout=START_S).raise_for_status()
     stage.publish("chat.limit", "at: caller, concurrency: 1", "at: caller, rate: 2/d")
     stage.publish("chat.call", "timeout: 10ms")
-    edge = spring.probe("boot3", "Edge", FULL, *route_to_stock("boot3", service="chat"))
+    edge = spring.probe("boot3", "Edge", *route_to_stock("boot3", service="chat"))
 
     async def echo(request: web.Request) -> web.WebSocketResponse:
         await (socket := web.WebSocketResponse()).prepare(request)
@@ -263,7 +259,7 @@ def test_only_the_start_of_a_websocket_is_a_call(stage: Stage) -> None:
 def test_java_and_python_share_a_limit(stage: Stage) -> None:
     """Instances in both languages use one counter, and each holds a share of a high rate."""
     spring, port = stage.spring, free_port()
-    java = spring.probe("boot2", "Clients", FULL)
+    java = spring.probe("boot2", "Clients")
     spring.start(port, sys.executable, Path(__file__).parent / "spring/hop.py", "clients", port, "")
     ports = java.registered().port, port
     wait_until(lambda: len(spring.instances("clients")) == 2, java.said, START_S)
@@ -307,36 +303,25 @@ def has_in_sentinel(program: Program, *expected: str) -> None:
 
 @pytest.mark.parametrize("release", ["boot2", "boot3"])
 def test_a_rule_moves_from_sentinel_to_the_starter(stage: Stage, release: str) -> None:
-    """Each instance applies a rule once, and a name that only code guards stays in Sentinel."""
+    """An instance applies a rule once, and a name that only code guards stays in Sentinel."""
     nacos = f"ssgovern.nacos-port={stage.spring.site.node.arguments[-1]}"
     common = nacos, "spring.cloud.sentinel.transport.dashboard="
     stage.publish("clients.limit", "match: {path: /callable/flaky}, concurrency: 0")
     stage.publish("flaky.limit", "at: caller, rate: 77/s")
     stage.publish("redis.limit", "at: caller, rate: 88/s")
-    old, new = (
-        stage.spring.probe(
-            release, "Clients", each, *common, having="actuator sentinel resilience4j"
-        )
-        for each in ("ssgovern.auto-setup=true", FULL)
+    program = stage.spring.probe(
+        release, "Clients", *common, having="actuator sentinel resilience4j"
     )
-    has_in_sentinel(old.registered(), "/callable/flaky", "flaky", "redis")
-    has_in_sentinel(new.registered(), "flaky", "redis")
-    for each in (old, new):
-        assert get(each.port, "/tried/web/200") == (200, "200")
-    has_in_sentinel(new, "redis")
+    has_in_sentinel(program.registered(), "flaky", "redis")
+    assert get(program.port, "/tried/web/200") == (200, "200")
+    has_in_sentinel(program, "redis")
 
-    stage.spring.site.apply(
-        "{kind: limit, service: clients, rules: [{match: {path: /breakers}, concurrency: 0}]}",
-        options="",
-    )
-    has_in_sentinel(old, "/breakers", "flaky", "redis")
-    assert get(old.port, "/breakers") == (429, "Blocked by Sentinel (flow limiting)")
-    wait_until(lambda: get(new.port, "/breakers") == (429, ""), new.said)
-    has_in_sentinel(new, "redis")
+    stage.publish("clients.limit", "match: {path: /breakers}, concurrency: 0")
+    assert get(program.port, "/breakers") == (429, "")
+    has_in_sentinel(program, "redis")
     stage.clear()
-    assert "Resilience4J" in get(new.port, "/breakers")[1]
-    assert "Sentinel replaces Resilience4j" in old.said()
-    assert "apply twice" not in new.said()
+    assert "Resilience4J" in get(program.port, "/breakers")[1]
+    assert "apply twice" not in program.said()
 
 
 def test_a_deleted_rule_does_not_return_to_sentinel(stage: Stage) -> None:
@@ -344,7 +329,7 @@ def test_a_deleted_rule_does_not_return_to_sentinel(stage: Stage) -> None:
     stage.publish("clients.limit", "match: {path: /breakers}, concurrency: 0")
     stage.publish("redis.limit", "at: caller, rate: 88/s")
     nacos, port = int(stage.spring.site.node.arguments[-1]), nacos_port()
-    settings = FULL, f"ssgovern.nacos-port={port}", "spring.cloud.sentinel.transport.dashboard="
+    settings = f"ssgovern.nacos-port={port}", "spring.cloud.sentinel.transport.dashboard="
     with balancing(port, [nacos]), balancing(port + 1000, [nacos + 1000]) as paused:
         program = stage.spring.probe("boot3", "Clients", *settings, having="sentinel").registered()
         has_in_sentinel(program, "redis")
@@ -365,7 +350,7 @@ def test_a_rule_for_sentinel_outlasts_a_change_of_its_id(stage: Stage) -> None:
     of_rpc = "match: {rpc: a.B/c}, rate: 77/s"
     stage.publish("clients.limit", "match: {path: /breakers}, concurrency: 0", of_rpc)
     nacos, port = stage.spring.site.node.arguments[-1], free_port()
-    settings = FULL, f"ssgovern.nacos-port={nacos}", "spring.cloud.sentinel.transport.dashboard="
+    settings = f"ssgovern.nacos-port={nacos}", "spring.cloud.sentinel.transport.dashboard="
     with balancing(port, [stage.spring.http_port]) as paused:
         server = f"ssgovern.server=127.0.0.1:{port}"
         program = stage.spring.probe("boot3", "Clients", server, *settings, having="sentinel")
@@ -383,7 +368,7 @@ def test_a_rule_for_sentinel_outlasts_a_change_of_its_id(stage: Stage) -> None:
 def test_a_data_source_from_code_is_reported(stage: Stage) -> None:
     """The starter cannot take its rules out of such a source, and says so."""
     nacos = f"ssgovern.nacos-port={stage.spring.site.node.arguments[-1]}"
-    settings = FULL, nacos, "spring.cloud.sentinel.transport.dashboard=", "probe.own-source=true"
+    settings = nacos, "spring.cloud.sentinel.transport.dashboard=", "probe.own-source=true"
     program = stage.spring.probe("boot3", "Clients", *settings, having="sentinel").registered()
     wait_until(lambda: "FlowRuleManager has a data source" in program.said(), program.said)
 
@@ -400,7 +385,7 @@ def test_dubbo_obeys(stage: Stage, protocol: str) -> None:
     def start(name: str) -> Program:
         return stage.spring.spring(
             ["-cp", f"{STOCK}/chain/classes:{STOCK}/chain/lib/*", "com.shop.Chain"],
-            *(FULL, "spring.application.name=stock", "seata.enabled=false"),
+            *("spring.application.name=stock", "seata.enabled=false"),
             *("spring.cloud.nacos.config.enabled=false", "spring.cloud.sentinel.enabled=false"),
             *("server.error.include-message=always", "dubbo.application.qos-enable=false"),
             f"dubbo.registry.address=nacos://{nacos}?register-mode=instance",

@@ -38,7 +38,6 @@ _RULES = """{kind: limit, service: mysql, rules: [
 ---
 {kind: breaker, service: flaky, rules: [
   {name: broken, level: method, match: {path: /500}, open-when: {in-a-row: 1}, open-for: 10m}]}"""
-_FULL = "ssgovern.mode=full"
 
 
 class Shop(NamedTuple):
@@ -104,7 +103,7 @@ def running() -> Iterator[Running]:
 @pytest.fixture(scope="module", params=RELEASES)
 def shop(running: Running, request: pytest.FixtureRequest) -> Iterator[Shop]:
     with running.spring.programs_of_a_test():
-        yield running.shop(request.param, _FULL, f"run={request.param}")
+        yield running.shop(request.param, f"run={request.param}")
 
 
 @pytest.mark.parametrize("by", ["kafka", "amqp"])
@@ -180,4 +179,4 @@ def test_feign_falls_back_with_resilience4j(running: Running, release: str) -> N
     with running.spring.programs_of_a_test():
         # Its limit of 1 s would end a first call on a busy machine.
         patient = "resilience4j.timelimiter.configs.default.timeout-duration=60s"
-        _check_feign(running.shop(release, _FULL, patient, resilience4j=True), running.flaky)
+        _check_feign(running.shop(release, patient, resilience4j=True), running.flaky)

@@ -243,7 +243,7 @@ def test_an_application_moves_to_a_returned_node(spring: SpringSite, tmp_path: P
     with three_nodes(spring, tmp_path) as (cluster, ports), recording(ports[1]) as balancer:
         publish(spring, "basket", "")
         cluster.nodes[3].kill()
-        program = cart(spring, balancer.address, _IMPORT, "ssgovern.mode=full").registered()
+        program = cart(spring, balancer.address, _IMPORT).registered()
         with pollers(ports[1], 60):
             cluster.nodes[3].start()
             until_at_rest(balancer)

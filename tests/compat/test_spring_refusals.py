@@ -15,7 +15,6 @@ pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 
 PAGE = "https://shop.example.com"
 _SETTINGS = (
-    "ssgovern.mode=full",
     "spring.main.sources=probe.Refusing",
     "spring.application.name=web",
 )
@@ -62,6 +61,7 @@ def test_a_refusal_follows_a_controllers_policy(
     assert [ask(web, path, "OPTIONS", **_PREFLIGHT).status_code for _ in range(3)] == [200] * 3
     assert ask(web, path).text == "1"
     assert refusal(web, path) == (429, "")
+    assert refusal(web, "/users/search?page=1&by=full+n%61me") == (429, "")
     assert ask(web, path, "OPTIONS", authorization="a", **_PREFLIGHT).status_code == 429
     spring.site.run("rules delete web.limit --wait")
     assert ask(web, path).text == "2"
@@ -116,9 +116,8 @@ def test_a_connection_is_read_again_after_a_refusal(spring: SpringSite, release:
 
     Sending two requests together queues the second, as a quick client sometimes does by chance.
     """
-    settings = "ssgovern.mode=full", "spring.application.name=web"
     route = route_to_stock(release, service="flaky")
-    web = spring.probe(release, "Edge", *settings, *route).registered()
+    web = spring.probe(release, "Edge", "spring.application.name=web", *route).registered()
     publish(spring, "web.limit", "match: {path: /closed}, rate: 1/d")
     assert [ask(web, "/closed").status_code for _ in range(2)][-1] == 429
     request = "GET {} HTTP/1.1\r\nHost: web\r\n\r\n".format

@@ -1,4 +1,4 @@
-"""With `ssgovern.mode=full`, the starter alone shows a service: calls, traces, logs and samples."""
+"""The starter alone shows a service: calls, traces, logs and samples."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from support.waiting import wait_until
 
 pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 
-_FULL = "ssgovern.mode=full", "spring.application.version=v7", "ssgovern.report.interval=1s"
+_SETTINGS = "spring.application.version=v7", "ssgovern.report.interval=1s"
 _TRACE, _SENDER = "4bf92f3577b34da6a3ce929d0e0e4736", "00f067aa0ba902b7"
 _GATEWAYS = [*((each, "Edge") for each in RELEASES), ("boot3", "MvcEdge")]
 _SHOWN_S = 60
@@ -50,7 +50,7 @@ class Watched:
     def start(self, name: str, release: str, *settings: str, **options: Any) -> Program:
         sources = "probe.Reported" + ",probe.Rest" * (release != "boot2")
         given = f"spring.application.name={name}", f"spring.main.sources={sources}", *settings
-        return self.spring.probe(release, "Clients", *_FULL, *given, **options).registered()
+        return self.spring.probe(release, "Clients", *_SETTINGS, *given, **options).registered()
 
     def ask(self, kind: str, **query: object) -> Any:
         url = f"http://127.0.0.1:{self.spring.http_port}/api/v1/telemetry/{kind}"
@@ -203,7 +203,7 @@ def test_a_gateway_is_shown(watched: Watched, release: str, main: str) -> None:
         *(f"{fixed}.id=fixed", f"{fixed}.uri=http://{address}"),
         *(f"{fixed}.predicates[0]=Path=/fixed/**", f"spring.application.name={name}"),
     ]
-    edge = watched.spring.probe(release, main, *_FULL, *settings).registered()
+    edge = watched.spring.probe(release, main, *_SETTINGS, *settings).registered()
     the_trace_is_passed_on(watched, edge, "/api/ann/200")
     statuses = [watched.call(edge, each) for each in ("/api/bob/500", "/fixed/200", "/nothing")]
     assert statuses == [500, 200, 404]
@@ -275,7 +275,7 @@ def test_dubbo_is_counted_and_traced(watched: Watched) -> None:
     nacos = f"127.0.0.1:{watched.spring.site.node.arguments[-1]}"
     program = watched.spring.spring(
         ["-cp", f"{STOCK}/chain/classes:{STOCK}/chain/lib/*", "com.shop.Chain"],
-        *(*_FULL, "spring.application.name=stock", "seata.enabled=false"),
+        *(*_SETTINGS, "spring.application.name=stock", "seata.enabled=false"),
         *("spring.cloud.nacos.config.enabled=false", "spring.cloud.sentinel.enabled=false"),
         f"dubbo.registry.address=nacos://{nacos}?register-mode=instance",
         *(f"dubbo.protocol.port={free_port()}", "dubbo.application.qos-enable=false"),

@@ -1,4 +1,4 @@
-"""Spring's clients obey the time-outs and retries of `call` rules, and say where they cannot."""
+"""Spring's clients obey the time-outs and retries of `call` rules."""
 
 from __future__ import annotations
 
@@ -22,7 +22,6 @@ from support.waiting import wait_until
 
 pytestmark = [needs_spring, pytest.mark.timeout(900)]
 
-_ON = "ssgovern.timeouts-and-retries=true"
 _RULES = """{kind: call, service: flaky, rules: [
   {match: {path: /hang}, timeout: 1s},
   {match: {path: /hang-200}, attempt-timeout: 3s, retry: {budget: 100%}},
@@ -116,29 +115,24 @@ def survives_a_dead_instance(spring: SpringSite, caller: Caller) -> None:
 @pytest.mark.parametrize("release", RELEASES)
 def test_clients_obey(spring: SpringSite, flaky: ScriptedService, release: str) -> None:
     """A call that hangs is cut and retried, and Spring's own retries add no attempt."""
-    started = spring.probe(release, "Clients", _ON, *_SPRINGS_OWN, having="spring-retry")
+    started = spring.probe(release, "Clients", *_SPRINGS_OWN, having="spring-retry")
     port = started.registered().port
     for client in ("feign", "web", "template"):
         caller = Caller(flaky, f"http://127.0.0.1:{port}/flaky/{client}")
         obeys_retries(caller)
         survives_a_dead_instance(spring, caller)
-        if client != "template":
-            obeys_timeouts(caller)
-            assert "do not apply" not in started.said()
+        obeys_timeouts(caller)
     if release != "boot2":
         caller = Caller(flaky, f"http://127.0.0.1:{port}/flaky/rest")
         assert caller.tries("GET", "502-502-200") == (True, 3)
-    assert "timeouts of call rules do not apply to calls through RestTemplate" in started.said()
-    wait_until(
-        lambda: "RestTemplate" in spring.site.run("rules followers flaky"), started.said, START_S
-    )
+    assert "do not apply" not in started.said()
 
 
 @pytest.mark.parametrize("release", RELEASES)
 def test_the_gateway_obeys(spring: SpringSite, flaky: ScriptedService, release: str) -> None:
     """The same holds for the reactive gateway, although its route has a Retry filter."""
     route = *route_to_stock(release, service="flaky"), f"{routes_of(release)}[0].filters[0]=Retry=4"
-    port = spring.probe(release, "Edge", _ON, *route).registered().port
+    port = spring.probe(release, "Edge", *route).registered().port
     caller = Caller(flaky, f"http://127.0.0.1:{port}")
     obeys_retries(caller)
     survives_a_dead_instance(spring, caller)
@@ -150,7 +144,7 @@ def test_the_gateway_obeys(spring: SpringSite, flaky: ScriptedService, release: 
 def test_the_gateway_repeats_only_a_whole_body(spring: SpringSite, flaky: ScriptedService) -> None:
     """Without a Retry filter, Spring keeps no body, and the starter keeps up to 1 MiB."""
     route = route_to_stock("boot3", service="flaky")
-    port = spring.probe("boot3", "Edge", _ON, *route).registered().port
+    port = spring.probe("boot3", "Edge", *route).registered().port
     caller = Caller(flaky, f"http://127.0.0.1:{port}")
     obeys_retries(caller)
     survives_a_dead_instance(spring, caller)

@@ -155,7 +155,7 @@ def test_the_lane_survives_wrappers(spring: SpringSite, release: str, wrapper: s
 def test_a_route_for_a_deleted_balancer_fails(spring: SpringSite, release: str) -> None:
     """Regression: Spring answered such a route with an empty 200, and called nobody."""
     route = [each.replace("lb://", "grayLb://") for each in route_to_stock(release)]
-    gateway = spring.probe(release, "Edge", "ssgovern.mode=full", *route).registered()
+    gateway = spring.probe(release, "Edge", *route).registered()
     assert get(gateway.port, "/anything")[0] == 503
     assert "no filter handles grayLb://; write its uri as lb://stock" in gateway.said()
 
@@ -183,7 +183,6 @@ def test_one_property_connects_sentinel_in_the_old_group(spring: SpringSite, rel
     grants = "default shop/* register,read", "default SENTINEL_GROUP/edge-* config-read"
     settings = (
         "spring.cloud.nacos.discovery.group=shop",
-        "ssgovern.auto-setup=true",
         f"ssgovern.token={token_with(spring.site.env, 'shop', *grants)}",
         f"ssgovern.nacos-port={spring.site.node.arguments[-1]}",
     )

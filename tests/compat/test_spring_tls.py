@@ -46,7 +46,6 @@ def edge(spring: SpringSite, *options: str) -> Program:
     """Start a gateway whose starter trusts the right CA. Nacos's `trustAll` keeps its default."""
     spring.site.env["JAVA_TOOL_OPTIONS"] = " ".join((f"{_TLS}.enable=true", *options))
     settings = (
-        "ssgovern.auto-setup=true",
         f"ssgovern.tls-ca={spring.site.env['SS_GOVERN_TLS_CA']}",
         f"ssgovern.nacos-port={spring.site.node.arguments[-1]}",
         "spring.cloud.sentinel.transport.dashboard=",

@@ -65,7 +65,6 @@ def edge_settings(traced: Traced, release: str, main: str) -> list[str]:
         f"{fixed}.uri=http://127.0.0.1:{traced.flaky.ports[0]}",
         f"{fixed}.predicates[0]=Path=/fixed/*",
         "ssgovern.trust-lane=false",
-        "ssgovern.timeouts-and-retries=true",
     ]
 
 

@@ -40,7 +40,6 @@ def start_spring(site: CompanySite, name: str, port: int) -> None:
         f"--spring.application.name={name}",
         "--spring.config.import=ssgovern:shop.properties",
         f"--ssgovern.server={','.join(f'{each}:7421' for each in NODES)}",
-        "--ssgovern.mode=full",
     )
     java = f"{JAVA} -Duser.home=. -cp '{BUILT}/front/classes:{BUILT}/front/lib/*' com.shop.Shop"
     site.start(name, f"{java} {shlex.join(settings)}", site.grant(name, _NEEDS))

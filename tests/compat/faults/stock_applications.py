@@ -24,6 +24,8 @@ PAGE_OF_SETTINGS = {
 }
 _JAVA = "java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
 _FOR_SEATA_1 = "--add-opens=java.base/java.lang=ALL-UNNAMED"
+_OF_RELEASES = {"starter070": "ssgovern.auto-setup=true\n", "full080": "ssgovern.mode=full\n"}
+"""What a released starter needs besides the manual's settings."""
 
 
 class Application(NamedTuple):
@@ -87,7 +89,8 @@ class Application(NamedTuple):
 
     def _properties(self, nodes: list[str]) -> str:
         files = map(settings, ("actuator", *self.settings.split()))
-        text = "".join((f"spring.application.name={self.service}\n", *files))
+        own = f"spring.application.name={self.service}\n", _OF_RELEASES.get(self.name, "")
+        text = "".join((*own, *files))
         for number, host in enumerate(nodes, 1):
             text = text.replace(f"node{number}", host)
         return text
@@ -105,7 +108,7 @@ ALL = (
     Application("full2", "reference/client-faults", "full"),
     Application("full3", "reference/client-faults", "full"),
     Application("full4", "reference/client-faults", "full"),
-    # The released starters. That of 0.7.0 has neither imports nor the mode `full`.
+    # The released starters. That of 0.7.0 has neither imports nor limits of its own.
     Application("starter070", "nacos", "alibaba starter", "shop"),
     Application("full080", "reference/client-faults", "full"),
 )

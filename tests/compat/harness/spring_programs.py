@@ -29,6 +29,8 @@ _WITHOUT = {
     "Configured": "gateway",
     "Members": "gateway",
     "FluxMembers": f"{_SERVLETS}|gateway",
+    "Origins": "gateway",
+    "FluxOrigins": f"{_SERVLETS}|gateway",
     "Edge": _SERVLETS,
     "MvcEdge": r"webflux|netty|gateway-server-\d|feign",
     "Admin": f"{_SERVLETS}|gateway",
@@ -154,7 +156,8 @@ class SpringSite:
         if "log4j2" in having.split():
             unwanted.append("logback|log4j-to-slf4j|jul-to-slf4j")
         without = re.compile("|".join([_WITHOUT[main], _NEVER, *unwanted]))
-        jars = [each for each in target.glob("dependency/*") if not without.search(each.name)]
+        libraries = target / ("with-databases" if main.endswith("Origins") else "dependency")
+        jars = [each for each in libraries.iterdir() if not without.search(each.name)]
         path = ":".join(map(str, [target / "classes", *sorted(jars)]))
         name = f"spring.application.name={main.lower()}"
         quiet = "spring.cloud.inetutils.ignored-interfaces=.*"

@@ -17,11 +17,11 @@ ARCHIVES = {
 }
 RELEASES = {
     "boot2": "boot=2.7.18 cloud=2021.0.9 gateway=spring-cloud-starter-gateway without=Rest"
-    " alibaba=2021.0.6.1 sentinel=1.8.6 nacos=2.2.0 admin=2.7.16",
+    " alibaba=2021.0.6.1 sentinel=1.8.6 nacos=2.2.0 admin=2.7.16 mybatis=2.3.2",
     "boot3": "boot=3.5.16 cloud=2025.0.0 gateway=spring-cloud-starter-gateway-server-webflux"
-    " alibaba=2025.0.0.0 sentinel=1.8.9 nacos=3.0.3 admin=3.5.8 mvc tracing",
+    " alibaba=2025.0.0.0 sentinel=1.8.9 nacos=3.0.3 admin=3.5.8 mybatis=3.0.5 mvc tracing",
     "boot4": "boot=4.0.1 cloud=2025.1.0 gateway=spring-cloud-starter-gateway-server-webflux"
-    " without=Admin mvc",
+    " without=Admin mybatis=4.0.0 mvc",
 }
 """The releases of Spring that run the same jar, with the properties of spring/pom.xml."""
 STARTER_ON_BOOT_2 = "-Dboot.version=2.7.18", "-Dcloud.version=2021.0.9"
@@ -62,7 +62,10 @@ def main() -> None:
     for name, properties in RELEASES.items():
         versions = [f"-D{each}" for each in (*properties.split(), f"starter={starter}")]
         folder = _copy(ROOT / "tests/compat/spring", name)
-        _maven(folder, *versions, "compile", "dependency:copy-dependencies")
+        _maven(folder, *versions, "dependency:copy-dependencies")
+        # Only the probe Origins runs with JPA and MyBatis, so it has its own folder of libraries.
+        databases = "-Pdatabases", "-DoutputDirectory=target/with-databases"
+        _maven(folder, *versions, *databases, "compile", "dependency:copy-dependencies")
     if not JAVA_8.exists() and shutil.which("micromamba"):
         prefix = JAVA_8.parents[1]
         create = ["micromamba", "create", "-qy", "-p", prefix, "-c", "conda-forge", "openjdk=8"]

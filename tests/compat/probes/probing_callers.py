@@ -120,7 +120,6 @@ async def starter(stage: Stage) -> AsyncIterator[Send]:
     settings = [
         "spring.application.name=web",
         "ssgovern.zone=near",
-        "ssgovern.mode=full",
         "ssgovern.trust-lane=true",
     ]
     for number, each in enumerate(stage.services):

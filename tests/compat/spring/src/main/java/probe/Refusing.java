@@ -43,6 +43,12 @@ public class Refusing {
     String info() {
       return String.valueOf(calls.incrementAndGet());
     }
+
+    @CrossOrigin(origins = PAGE, allowCredentials = "true")
+    @GetMapping(path = "/users/search", params = "by=full name")
+    String search() {
+      return "found";
+    }
   }
 
   @RestControllerAdvice
