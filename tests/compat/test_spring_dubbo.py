@@ -102,6 +102,8 @@ class Shop:
             "management.endpoints.web.exposure.include=*",
             "management.endpoint.health.show-details=always",
             "ssgovern.group=shop",
+            # The agent alone reports, so that its spans decide the rollout.
+            "ssgovern.report.enabled=false",
             *(
                 f"spring.cloud.nacos.server-addr={nacos}",
                 "spring.config.import=nacos:stock.yaml?group=shop",
@@ -159,7 +161,7 @@ def test_a_lane_passes_through_feign_dubbo_and_feign(shop: Shop) -> None:
         assert get(shop.base.port, "/chain") == _BASE
 
 
-def test_a_transaction_spans_dubbo_and_sentinel_obeys_the_group(shop: Shop) -> None:
+def test_a_transaction_spans_dubbo_and_the_limit_of_the_group_acts(shop: Shop) -> None:
     """The manual's roles are enough for all four libraries."""
     shop.until("/transaction", (200, "true"))
     shop.site.apply(_LIMIT, options="-g shop")

@@ -43,6 +43,8 @@ def running() -> Iterator[SpringSite]:
         spring.site.env["SS_GOVERN_TOKEN"] = json.loads(made)["token"]
         spring.restart_node("--nacos-port", str(free_port()))
         spring.token = token_with(spring.site.env, "registrar")
+        # A retry would hide a lost call.
+        spring.site.apply("{kind: call, service: '*', rules: [{retry: {attempts: 1}}]}", options="")
         spring.python("stock")
         yield spring
 
@@ -178,29 +180,35 @@ def test_spring_boot_admin_finds_later_services(spring: SpringSite, release: str
 
 
 @both
-def test_one_property_connects_sentinel_in_the_old_group(spring: SpringSite, release: str) -> None:
-    """A gateway without a data source of its own obeys a limit of its Nacos group."""
-    grants = "default shop/* register,read", "default SENTINEL_GROUP/edge-* config-read"
+def test_the_starter_connects_sentinel_in_the_old_group(spring: SpringSite, release: str) -> None:
+    """Sentinel has no data source of its own, and receives a limit of the program's Nacos group."""
+    grants = "default shop/* register,read", "default SENTINEL_GROUP/clients-* config-read"
     settings = (
         "spring.cloud.nacos.discovery.group=shop",
         f"ssgovern.token={token_with(spring.site.env, 'shop', *grants)}",
         f"ssgovern.nacos-port={spring.site.node.arguments[-1]}",
     )
-    limit = "{kind: limit, service: edge, rules: [{match: {path: /shop}, concurrency: 0}]}"
+    limit = "{kind: limit, service: clients, rules: [{match: {rpc: a.B/c}, rate: 77/s}]}"
     spring.site.apply(limit, options="-g shop")
     try:
-        edge = spring.probe(release, "Edge", *route_to_stock(release), *settings, having="sentinel")
-        wait_until(lambda: "group shop" in edge.said(), edge.said, START_S)
-        wait_until(lambda: get(edge.port, "/shop")[0] == 429, edge.said, START_S)
-        assert "Sentinel gets no rules" not in edge.said()
+        app = spring.probe(release, "Clients", *settings, having="sentinel").registered()
+        assert "group shop" in app.said()
+        wait_until(lambda: "resource=a.B/c" in get(app.port, "/sentinel")[1], app.said, START_S)
+        assert "Sentinel gets no rules" not in app.said()
     finally:
-        spring.site.run("rules delete edge.limit -g shop")
+        spring.site.run("rules delete clients.limit -g shop")
 
 
 @both
 def test_sentinels_gateway_rules(spring: SpringSite, release: str) -> None:
     """A gateway with Sentinel's adapter obeys limits on paths, on keys and on a route."""
     settings = [*route_to_stock(release), "spring.cloud.sentinel.eager=true"]
+    # The starter would take these rules from Sentinel.
+    stock = f"http://127.0.0.1:{spring.instances('stock')[0]['port']}"
+    settings += [
+        "ssgovern.enabled=false",
+        f"spring.cloud.discovery.client.simple.instances.stock[0].uri={stock}",
+    ]
     token = token_with(spring.site.env, "sentinel", "default SENTINEL_GROUP/* config-read")
     for kind in ("gw-flow", "gw-api-group"):
         nacos_port = spring.site.node.arguments[-1]
@@ -209,7 +217,8 @@ def test_sentinels_gateway_rules(spring: SpringSite, release: str) -> None:
         source |= {"username": "edge", "password": token}
         prefix = f"spring.cloud.sentinel.datasource.{kind}.nacos"
         settings += [f"{prefix}.{name}={value}" for name, value in source.items()]
-    edge = spring.probe(release, "Edge", *settings, having="sentinel").registered()
+    edge = spring.probe(release, "Edge", *settings, having="sentinel")
+    wait_until(lambda: "Started Edge" in edge.said(), edge.said, START_S)
 
     def statuses(path: str, **headers: str) -> list[int]:
         return [get(edge.port, path, **headers)[0] for _ in range(4)]

@@ -12,7 +12,6 @@ from harness.spring_programs import (
     Program,
     SpringSite,
     needs_spring,
-    route_to_stock,
     spring_site,
 )
 from support.certificates import Papers
@@ -24,7 +23,8 @@ from support.waiting import wait_until
 pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 
 _TLS = "-Dnacos.remote.client.rpc.tls"
-_LIMIT = "{kind: limit, service: edge, rules: [{match: {path: /shop}, concurrency: 0}]}"
+_LIMIT = "{kind: limit, service: redis, rules: [{at: caller, rate: 88/s}]}"
+"""The starter leaves it to Sentinel, because no client calls that name."""
 
 
 @pytest.fixture(scope="module")
@@ -36,29 +36,30 @@ def spring() -> Iterator[SpringSite]:
         site.env["SS_GOVERN_TOKEN"] = json.loads(made)["token"]
         site.env["SS_GOVERN_TLS_CA"] = str(papers.ca)
         found.restart_node(*papers.arguments(), "--nacos-port", str(nacos_port()))
-        grants = "default default/* register,read", "default SENTINEL_GROUP/edge-* config-read"
-        found.token = token_with(site.env, "edge", *grants)
+        grants = "default default/* register,read", "default SENTINEL_GROUP/clients-* config-read"
+        found.token = token_with(site.env, "clients", *grants)
         site.apply(_LIMIT, options="")
         yield found
 
 
-def edge(spring: SpringSite, *options: str) -> Program:
-    """Start a gateway whose starter trusts the right CA. Nacos's `trustAll` keeps its default."""
+def with_sentinel(spring: SpringSite, *options: str) -> Program:
+    """Start a program whose starter trusts the right CA. Nacos's `trustAll` keeps its default."""
     spring.site.env["JAVA_TOOL_OPTIONS"] = " ".join((f"{_TLS}.enable=true", *options))
     settings = (
         f"ssgovern.tls-ca={spring.site.env['SS_GOVERN_TLS_CA']}",
         f"ssgovern.nacos-port={spring.site.node.arguments[-1]}",
         "spring.cloud.sentinel.transport.dashboard=",
     )
-    routes = route_to_stock("boot3")
-    return spring.probe("boot3", "Edge", *routes, *settings, having="sentinel").registered()
+    return spring.probe("boot3", "Clients", *settings, having="sentinel").registered()
 
 
 def test_the_starters_ca_is_enough_for_sentinel(spring: SpringSite) -> None:
-    """Sentinel logs in and obeys a limit, and the log warns of the other Nacos clients."""
+    """Sentinel logs in and receives a limit, and the log warns of the other Nacos clients."""
     with spring.programs_of_a_test():
-        program = edge(spring)
-        wait_until(lambda: get(program.port, "/shop")[0] == 429, program.said, START_S)
+        program = with_sentinel(spring)
+        wait_until(
+            lambda: "resource=redis" in get(program.port, "/sentinel")[1], program.said, START_S
+        )
         assert "may accept any certificate" in program.said()
 
 
@@ -68,7 +69,7 @@ def test_a_wrong_ca_is_refused_and_the_application_runs(spring: SpringSite, tmp_
     # Nacos's client would fall back on the rules that an earlier test has left in its snapshot.
     fresh = f"-DJM.SNAPSHOT.PATH={tmp_path}"
     with spring.programs_of_a_test():
-        program = edge(spring, f"{_TLS}.trustCollectionChainPath=file:{wrong}", fresh)
+        program = with_sentinel(spring, f"{_TLS}.trustCollectionChainPath=file:{wrong}", fresh)
 
         def logged() -> str:
             files = spring.site.path.glob("logs/nacos/*.log")
@@ -77,5 +78,5 @@ def test_a_wrong_ca_is_refused_and_the_application_runs(spring: SpringSite, tmp_
         wait_until(lambda: "SSLHandshakeException" in logged(), logged, START_S)
         # By then the client has tried to log a failed request with its headers.
         wait_until(lambda: "Client not connected" in logged(), logged, START_S)
-        assert get(program.port, "/shop")[0] == 503
+        assert get(program.port, "/sentinel") == (200, "[]")
         assert not [each for each in logged().splitlines() if spring.token in each]
