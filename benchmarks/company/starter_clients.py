@@ -118,7 +118,7 @@ class _ReleasedStarter(_Starter):
 class _CurrentStarter(_Starter):
     """One open `pollAll`, and renewals by the lease's own route while that poll fails."""
 
-    _NEWER_FEATURES = ("marked",)
+    _NEWER_FEATURES = ("marked", "marked-2")
 
     def __init__(self, fleet: Fleet, program: CompanyProgram, tasks: asyncio.TaskGroup) -> None:
         super().__init__(fleet, program, tasks)
