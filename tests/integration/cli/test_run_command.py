@@ -125,6 +125,25 @@ def instances(node: NodeProcess) -> dict[str, str]:
         return {each.id: each.status.name for each in registry.get("web")}
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux to signal the owner of a pipe")
+@pytest.mark.parametrize("server", ["http.server", "gunicorn"])
+def test_a_killed_command_leaves_no_program_behind(node: NodeProcess, server: str) -> None:
+    """Regression: the program kept its port, so its successor could not start."""
+    (node.data_dir.parent / "app.py").write_text(APP)
+    port = free_port()
+    run = Run(node, port, sys.executable, *SERVERS[server].format(port=port).split()).start()
+    wait_until(lambda: list(instances(node).values()) == ["UP"], run.said)
+    run.process.kill()
+
+    def is_closed() -> bool:
+        with socket.socket() as probe:
+            return probe.connect_ex(("127.0.0.1", port)) != 0
+
+    wait_until(is_closed, run.said)
+    assert run.ended() == -signal.SIGKILL
+    wait_until(lambda: not instances(node))
+
+
 def test_an_instance_is_out_of_traffic_while_its_check_fails(node: NodeProcess) -> None:
     """The health check gates the first registration and then controls the instance's status."""
     port = free_port()

@@ -4,15 +4,18 @@ This module knows nothing about the registry. A termination signal is held back 
 is called. Other signals are forwarded immediately.
 
 Invariants: the program inherits the standard streams that are not replaced; every child process is
-reaped, including the orphans that this process inherits when it is PID 1 of a container.
+reaped, including the orphans that this process inherits when it is PID 1 of a container; on
+Linux, the program's process group gets SIGTERM when this process ends, even by SIGKILL.
 """
 
 from __future__ import annotations
 
 import asyncio
+import fcntl
 import os
 import signal
 import subprocess
+import sys
 from collections.abc import Mapping, Sequence
 from types import TracebackType
 from typing import Self
@@ -37,6 +40,7 @@ class Program:
         self._process: subprocess.Popen[bytes] | None = None
         self._held: signal.Signals | None = None
         self._is_ending = False
+        self._lifeline: Sequence[int] = ()
         self.stop_requested = asyncio.Event()
         """Set by the first termination signal, which `end` forwards."""
         self.stop_forced = asyncio.Event()
@@ -71,6 +75,7 @@ class Program:
             env={**os.environ, **variables},
             start_new_session=True,
         )
+        self._lifeline = _open_lifeline(self._process.pid)
         return self._process.pid
 
     def send_signal(self, number: signal.Signals) -> None:
@@ -87,6 +92,9 @@ class Program:
         loop = asyncio.get_running_loop()
         for number in (*_ENDING, *_PASSED_ON, signal.SIGCHLD):
             loop.remove_signal_handler(number)
+        self.send_signal(signal.SIGTERM)
+        for descriptor in self._lifeline:
+            os.close(descriptor)
 
     def end(self) -> None:
         """Send the program the termination signal that was held back.
@@ -132,3 +140,20 @@ class Program:
                 process.returncode = code
                 self.code = code if code >= 0 else 128 - code
                 self.ended.set()
+
+
+def _open_lifeline(group: int) -> Sequence[int]:
+    """Return a pipe whose closing makes the kernel send SIGTERM to a process group.
+
+    Closing either end signals the owner of the other, and the kernel closes both at this process's
+    death. SIGKILL would leave a server's workers behind. `PR_SET_PDEATHSIG` would need code after a
+    fork, which gRPC's fork handlers do not survive.
+    """
+    if sys.platform != "linux":
+        return ()
+    ends = os.pipe()
+    for end in ends:
+        fcntl.fcntl(end, fcntl.F_SETOWN, -group)
+        fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGTERM)
+        fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
+    return ends
