@@ -174,3 +174,13 @@ def test_apply_names_the_rules_that_it_removes(site: Site) -> None:
     assert json.loads(planned)["changes"][0]["removed"] == ["tax.limit#old"]
     assert "would remove tax.limit#old" in site.apply(changed, options="--dry-run")
     assert "version 2\n  removed tax.limit#old\n" in site.apply(changed)
+
+
+def test_a_route_that_a_rollout_overrides_is_not_reported_as_enforced(site: Site) -> None:
+    pin = "{kind: route, service: cart, rules: [{name: pin, to: {version: v1}}]}"
+    hold = "{kind: route, service: cart, part: rollout, rules: [{order: -1, to: {version: v2}}]}"
+    assert "overridden" not in site.apply(pin)
+    site.apply(hold)
+    statuses = json.loads(site.run("rules followers cart --json"))["statuses"]
+    assert {each["rule"]: each["status"] for each in statuses}["cart.route#pin"] == "overridden"
+    assert "cart.route#pin: overridden" in site.apply(pin)

@@ -111,7 +111,8 @@ def unsafe_edges(
 
 async def unenforced(store: RuleStore, service: str, now_ms: int) -> list[Finding]:
     """Return advice on each rule of a service that some process does not enforce."""
-    stored = await store.stored(service)
+    # A rollout reaches the callers without rules by disabling instances.
+    stored = [each for each in await store.stored(service) if not each.is_of_rollout]
     statuses = await RuleSurvey(store, now_ms / 1000.0).of_stored(stored)
     # A document that every process enforces is not meant for Sentinel or Dubbo.
     doubtful = {each.rule.partition("#")[0] for each in statuses if each.status != "enforced"}

@@ -264,8 +264,8 @@ async def history(target: Target, title: str) -> int:
 async def followers(target: Target, service: str) -> int:
     """Show whether each rule of SERVICE is enforced, and which versions its clients have.
 
-    A rule is enforced, partly enforced, not enforced or unknown. The processes that do not enforce
-    it are named, with the remedy.
+    A rule is enforced, partly enforced, not enforced, overridden by a rollout, or unknown. The
+    processes that do not enforce it are named, with the remedy.
     """
     async with connected(target) as registry:
         store = await store_for_reading(target, registry, service)

@@ -16,6 +16,8 @@ from ssgovern.sdk.rules.language.model import RuleDocument
 
 _CONFIRM_S = 3.0
 """The time that any process gets to confirm a change, after a wait for our own clients."""
+_RELEASE_S = 3.0
+"""The further time in which an ended rollout gives a changed route its calls back."""
 _PAUSE_S = 0.25
 _RULES_MAX = 5
 _ALIKE_MAX, _EXAMPLES = 5, 2
@@ -33,8 +35,10 @@ async def statuses_after_change(
     while True:
         survey = RuleSurvey(store, time.time())
         found = await survey.of_documents(documents, is_delivered=is_waited_for)
-        is_behind = any(each.cause == "behind" for status in found for each in status.shortfalls)
+        causes = {each.cause for status in found for each in status.shortfalls}
+        is_behind = "behind" in causes or (is_waited_for and "overridden" in causes)
         ends_s = max(deadline_s, until_s) if unread_by_sentinel(found) else deadline_s
+        ends_s += _RELEASE_S if "overridden" in causes else 0.0
         if not is_behind or time.monotonic() > ends_s:
             return found
         await asyncio.sleep(_PAUSE_S)

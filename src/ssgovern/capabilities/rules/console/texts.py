@@ -185,6 +185,7 @@ TEXTS = {
     "rules_status_enforced": Text("enforced", "已执行"),
     "rules_status_partly-enforced": Text("partly enforced", "部分执行"),
     "rules_status_not-enforced": Text("not enforced", "未执行"),
+    "rules_status_overridden": Text("overridden", "已被覆盖"),
     "rules_status_unknown": Text("unknown", "未知"),
     "rules_enforced_by": Text("Enforced by {names}", "执行者：{names}"),
     # --- clients

@@ -111,6 +111,8 @@ class RuleStatus(NamedTuple):
         found = {each.status for each in self.shortfalls}
         if not found:
             return "enforced" if self.enforcing else "unknown"
+        if "overridden" in found:
+            return "overridden"
         # The clients of other ports may make no calls at all, but they never enforce a rule.
         sure = {each.status for each in self.shortfalls if each.cause != "other-port"}
         if sure == {"not-enforced"} and not self.enforcing:
@@ -136,7 +138,7 @@ class RuleStatus(NamedTuple):
     @property
     def is_faulty(self) -> bool:
         """Whether some process is known not to enforce the rule in full."""
-        return any(each.status != "unknown" for each in self.shortfalls)
+        return any(each.status not in ("overridden", "unknown") for each in self.shortfalls)
 
     @property
     def is_unchecked(self) -> bool:

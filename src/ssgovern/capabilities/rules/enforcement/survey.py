@@ -20,6 +20,7 @@ from ssgovern.capabilities.rules.enforcement.judging import (
     sentinel_items,
     without_ejection,
 )
+from ssgovern.capabilities.rules.enforcement.of_rollouts import overridden_routes
 from ssgovern.capabilities.rules.enforcement.status import ProcessStatus, RuleStatus
 from ssgovern.capabilities.rules.explaining import Explanation
 from ssgovern.capabilities.rules.java import dubbo, sentinel
@@ -43,6 +44,7 @@ from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.matching import is_literal
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE, RuleDocument
+from ssgovern.sdk.rules.language.parsing import read_canonical
 from ssgovern.wire.pb import telemetry_pb2
 
 PATIENCE_S = 10.0
@@ -154,11 +156,16 @@ class RuleSurvey:
                         continue
                     try:
                         evidence = await self._evidence(key, applying, versions)
+                        overridden = await self._overridden(key.service, own)
                     except SsGovernError as error:
                         add(applying, ProcessStatus("", "not-checked", error.message))
                     else:
                         for document, rule in ((d, r) for d in applying for r in d.rules):
-                            statuses[rule.id] += process_statuses(rule, document, evidence)
+                            statuses[rule.id] += (
+                                [ProcessStatus("", "overridden")]
+                                if rule.id in overridden
+                                else process_statuses(rule, document, evidence)
+                            )
                         surveyed.append(evidence)
                         if not self._has_deadline:
                             timeout.reschedule(asyncio.get_running_loop().time() + self._patience_s)
@@ -241,6 +248,18 @@ class RuleSurvey:
         if any(readers.values()):
             evidence = replace(evidence, resources=await self._resources(evidence))
         return evidence
+
+    async def _overridden(self, service: str, own: Sequence[RuleDocument]) -> set[str]:
+        """Return the ids of the team's routes whose calls a rollout's rule takes."""
+        name = DocumentName.of_rollout(service)
+        routes = [each for each in own if each.kind == "route" and each.title != name.title]
+        if not routes:
+            return set()
+        try:
+            steering = read_canonical((await self._store.get(name)).compiled).document
+        except (NotFoundError, PermissionDeniedError):
+            return set()
+        return overridden_routes(routes, steering) if steering else set()
 
     async def _dubbo_groups(
         self, key: ServiceKey, own: Sequence[Instance]

@@ -6,7 +6,7 @@ from typing import Literal, NamedTuple
 
 from ssgovern.bilingual import Text
 
-Enforcement = Literal["enforced", "partly-enforced", "not-enforced", "unknown"]
+Enforcement = Literal["enforced", "partly-enforced", "not-enforced", "overridden", "unknown"]
 
 
 class ShortfallCause(NamedTuple):
@@ -61,6 +61,17 @@ CAUSES = {
     ),
     "no-callers": _idle(Text("the service has no known callers yet", "还没有调用方订阅该服务")),
     "no-gateway": _idle(Text("no gateway needs the rule yet", "还没有网关用到这条规则")),
+    "overridden": ShortfallCause(
+        "overridden",
+        Text(
+            "a rollout decides which version gets these calls",
+            "这些调用发往哪个版本由灰度发布决定",
+        ),
+        Text(
+            "To steer them yourself after the rollout, change the rule's `to` or `split`",
+            "灰度发布结束后，如果要自己决定，请修改这条规则的 `to` 或 `split`",
+        ),
+    ),
     "absent-from-group": ShortfallCause(
         "unknown",
         Text("the service has no instances in this group", "该服务在这个分组中没有实例"),

@@ -119,7 +119,7 @@ class RuleShortfall(Body):
     """Why some processes are not known to enforce a rule in full."""
 
     cause: str = Field(description="a stable name, such as `unguarded-instance`")
-    status: Literal["partly-enforced", "not-enforced", "unknown"]
+    status: Literal["partly-enforced", "not-enforced", "overridden", "unknown"]
     processes: list[str]
     reason: str
     remedy: str
@@ -129,7 +129,7 @@ class RuleEnforcement(Body):
     """Whether the processes that would have to apply a rule do so."""
 
     rule: str = Field(description="DOCUMENT#NAME")
-    status: Literal["enforced", "partly-enforced", "not-enforced", "unknown"]
+    status: Literal["enforced", "partly-enforced", "not-enforced", "overridden", "unknown"]
     enforcing: list[str] = Field(description="the processes that enforce it in full")
     shortfalls: list[RuleShortfall]
 
