@@ -328,7 +328,7 @@ class Story:
 
     def assert_ends_tidy(self, verdict: str) -> None:
         self.until(lambda: self.left_behind is not None and self.told)
-        keeping_out = [DocumentName.of_rollout("orders").item] * (verdict == "reverting")
+        keeping_out = [DocumentName.of_rollout("orders").item]
         assert (self.left_behind, self.told) == (keeping_out, {verdict})
         assert "stopped" not in self.calls
         assert self.world.errors == []
@@ -488,8 +488,8 @@ def test_a_rolled_back_version_stays_out_through_restarts_until_admitted(
         story.commands.append(("command", {"command": "promote-all"}))
         story.until(lambda: story.seen and story.seen.number == 2 and story.seen.marks.is_tidy)
         assert story.calls_in(10.0) == {"v3"}
-        story.commands.append(("command", {"command": "admit"}))
-        story.until(lambda: story.left_behind == [])
+        story.commands.append(("command", {"command": "admit", "version": "v2"}))
+        story.until(lambda: story.left_behind == [DocumentName.of_rollout("orders").item])
         assert story.calls_in(10.0) == {"v2", "v3"}
         assert story.world.errors == []
 
@@ -531,7 +531,39 @@ def test_a_team_deploys_first_behind_its_own_route(monkeypatch: pytest.MonkeyPat
         assert "the instances of v2 are being replaced" in notice
         story.route("{to: {version: v3}}")
         assert story.calls_in(5.0) == {"v3"}
-        assert story.left_behind == [DocumentName("orders", "route").item]
+        assert story.world.errors == []
+
+
+@pytest.mark.parametrize("has_route", [False, True])
+def test_the_retired_version_gets_no_calls_while_the_promoted_one_runs(
+    monkeypatch: pytest.MonkeyPatch, has_route: bool
+) -> None:
+    """Regression: after a restart of the promoted version, it got half of them."""
+    with story_of(monkeypatch, 12, 3) as story:
+        story.start_old_version()
+        if has_route:
+            story.route("{to: {version: v1}}")
+        first = story.deploy("v2", 1)
+        story.commands.append(("start", PLAN | {"steps": [10, "confirm"]}))
+        story.reach("held")
+        story.commands.append(("command", {"command": "promote-all"}))
+        story.until(lambda: story.seen and story.seen.marks.is_tidy)
+        second = story.deploy("v2", 2)
+        story.wait(30.0)
+        first.kill()
+        story.wait(30.0)
+        story.deploy("v1", 3)
+        if has_route:
+            story.deploy("v3", 4)
+        story.until(lambda: "127.0.0.9:3" in (story.left_behind or ()))
+        assert (story.calls_in(10.0), story.notices) == ({"v2"}, [])
+
+        # Calls fail for the second in which no instance is enabled.
+        story.caller.kill()
+        second.kill()
+        story.wait(10.0)
+        story.caller.start()
+        assert story.calls_in(5.0) == ({"v3"} if has_route else {"v1"})
         assert story.world.errors == []
 
 

@@ -314,14 +314,14 @@ def test_the_pipeline_job_can_be_run_again(shop: Shop) -> None:
 
 
 def test_a_good_version_is_promoted_without_a_failed_call(shop: Shop) -> None:
-    """The script kills the old instance as soon as it may, and the rollout then leaves nothing."""
+    """The script kills the old instance as soon as it may, and only the rule against it stays."""
     code, said = shop.ended("good")
     assert code == 0, said
     assert "rollout 1 to v2: promoted" in said
     assert "cannot rule out that v2 fails up to" in said
     until(lambda: shop.rollout("good").get("is_tidy"))
     assert [(e["version"], e["enabled"]) for e in shop.instances("good")] == [("v2", True)]
-    assert "good" not in shop.run("rules", "list")
+    assert shop.rollout("good")["kept_out"] == ["v1"]
     # The others are judged on this caller's calls too, and an ejected instance gets few of them.
     for service in shop.waiting:
         shop.ended(service)

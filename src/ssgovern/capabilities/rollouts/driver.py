@@ -17,7 +17,7 @@ from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger
 from ssgovern.capabilities.rollouts.model import ALL, Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, in_time, stalled_step
-from ssgovern.capabilities.rollouts.round_reader import RoundReader
+from ssgovern.capabilities.rollouts.round_reader import LocalRevision, RoundReader
 from ssgovern.capabilities.rollouts.states import machine, steering
 from ssgovern.capabilities.rollouts.states.round import Effect, Publish, Round
 from ssgovern.errors import NotFoundError, RevisionConflictError, SsGovernError
@@ -50,6 +50,7 @@ class RolloutDriver:
         observer: Observer,
         wall_ms: Callable[[], int],
         on_verdict: Callable[[Rollout], None],
+        local_revision: LocalRevision,
     ) -> None:
         self._item = item
         self._cluster = cluster
@@ -57,7 +58,7 @@ class RolloutDriver:
         self._observer = observer
         self._wall_ms = wall_ms
         self._on_verdict = on_verdict
-        self._reader = RoundReader(observer, wall_ms)
+        self._reader = RoundReader(observer, wall_ms, local_revision)
         self._rest: _Rest | None = None
         self._problem = ""
 

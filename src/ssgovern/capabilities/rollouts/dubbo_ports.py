@@ -73,9 +73,13 @@ class PortReader:
         else:
             self._keys = [e.key for e in listed if e.service == key.service and e.key != key]
 
+    def keys_of(self, key: ServiceKey) -> list[ServiceKey]:
+        """Return the services that `read` looks at."""
+        return [*self._keys, key]
+
     async def read(self, key: ServiceKey, registry: Registry) -> ServicePorts:
         """Read the service's own group, and the others that were found if they are one service."""
-        found = {e: await registry.get(e.service, group=e.group) for e in (*self._keys, key)}
+        found = {e: await registry.get(e.service, group=e.group) for e in self.keys_of(key)}
         groups = {place.group: GroupPresence.of(listed) for place, listed in found.items()}
         if groups[key.group].is_dubbo_only or not is_one_service(groups):
             found = {key: found[key]}

@@ -35,7 +35,7 @@ ROLLOUT_READ_MS = 150_000
 ROLLOUT_REST_MS = 60_000
 """A driver that only keeps versions out looks at the instances alone, for at most this long."""
 ROLLOUT_KEPT_OUT_MAX = 50
-"""The newest rolled-back versions that stay out."""
+"""The newest rolled-back or retired versions that stay out."""
 ROLLOUT_OUTSIDERS_MAX = 10_000
 """The names of instances in lanes and of copies that a driver remembers after they have left."""
 ROLLOUT_STEPS_MAX = 20
@@ -52,6 +52,8 @@ ROLLOUT_COHORT_MAX = 100
 """The most instances on a trial. Each takes two names of its audience."""
 ROLLOUT_HOLD_MS = 600_000
 """A winner that has had fewer instances for this long was scaled down, or has been replaced."""
+ROLLOUT_SURPLUS_MS = 120_000
+"""A winner that has had more instances for this long was scaled up, and is not just restarting."""
 ROLLOUT_ROUTES_READ_MS = 3_000
 """How often a rollout that has taken over from a team's route reads the team's routes."""
 ROLLOUT_READERS_MAX = 200

@@ -160,13 +160,14 @@ class Takeover(Record):
     holds: list[str] = Field(default=[], description="the versions that get calls between rollouts")
     instances: int = Field(default=0, description="how many of theirs were lately healthy")
     fewer_since_ms: int = 0
+    more_since_ms: int = 0
     yielded_ms: int = Field(default=0, description="since when other versions get calls too")
     is_told: bool = Field(default=False, description="whether that went to the receivers")
 
     def holding(self, versions: Sequence[str]) -> Takeover:
         """Return a takeover that holds back all other versions from now on."""
         anew = {"instances": 0, "fewer_since_ms": 0, "yielded_ms": 0, "is_told": False}
-        return self.model_copy(update={"holds": [*versions], **anew})
+        return self.model_copy(update={"holds": [*versions], "more_since_ms": 0, **anew})
 
 
 class Proposed(NamedTuple):

@@ -35,12 +35,19 @@ from ssgovern.sdk.rules.language.items import DocumentName
 
 _NAMED_MAX = 3
 
+LocalRevision = Callable[[ServiceKey], int | None]
+"""Returns a service's revision on this node, or None if the node does not hold its shard."""
+
 
 class RoundReader:
     """Reads for the driver of one item. Methods raise `SsGovernError`s."""
 
-    def __init__(self, observer: Observer, wall_ms: Callable[[], int]) -> None:
-        self._observer, self._wall_ms = observer, wall_ms
+    def __init__(
+        self, observer: Observer, wall_ms: Callable[[], int], local_revision: LocalRevision
+    ) -> None:
+        self._observer, self._wall_ms, self._local_revision = observer, wall_ms, local_revision
+        self._unchanged_at: list[int | None] = []
+        """The local revisions of the service at which its instances were last found unchanged."""
         self._lanes, self._roster = LaneLabels(), Roster()
         self._ports = PortReader(self._lanes)
         self.ports = ServicePorts()
@@ -65,7 +72,13 @@ class RoundReader:
         is_due = abs(self._wall_ms() - self._listed_ms) >= limits.ROLLOUT_ROUTES_READ_MS
         if has_takeover and is_due and await self._read_routes(registry, key):
             return False
-        return await self._read_ports(registry, key) == self.ports
+        # Every service that was ever rolled out has an idle driver, so most rounds send no request.
+        revisions = [*map(self._local_revision, self._ports.keys_of(key))]
+        if None not in revisions and revisions == self._unchanged_at:
+            return True
+        is_same = await self._read_ports(registry, key) == self.ports
+        self._unchanged_at = revisions if is_same else []
+        return is_same
 
     async def _read_ports(self, registry: Registry, key: ServiceKey) -> ServicePorts:
         await self._ports.maybe_find_groups(key, registry, self._wall_ms())
@@ -84,7 +97,7 @@ class RoundReader:
             return ItemVersions(present, trial or present)
 
         await self._lanes.refresh(registry, self._wall_ms() / 1000)
-        self.ports = await self._read_ports(registry, rollout.key)
+        self.ports, self._unchanged_at = await self._read_ports(registry, rollout.key), []
         instances = self.ports.with_marked(rollout)
         self._roster.update(instances)
         route = await read(DocumentName.of_rollout(rollout.service).item)

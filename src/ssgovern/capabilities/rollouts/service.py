@@ -88,7 +88,7 @@ class RolloutService:
     async def _drive_one(self, topic: ServiceKey) -> None:
         wall_ms = self.runtime.wall_ms
         driver = RolloutDriver(
-            topic.service, self.cluster, self.observer, wall_ms, self._on_verdict
+            topic.service, self.cluster, self.observer, wall_ms, self._on_verdict, self._revision_of
         )
         while self._is_mine(topic):
             try:
@@ -121,6 +121,12 @@ class RolloutService:
             self.registry.placement.check_write(shard_of(*topic))
             return True
         return False
+
+    def _revision_of(self, key: ServiceKey) -> int | None:
+        if not self.registry.placement.holds(shard_of(*key)):
+            return None
+        service = self.registry.state_of(key).services.get(key)
+        return 0 if service is None else service.revision
 
     def _on_verdict(self, rollout: Rollout) -> None:
         outcome = wording.outcome(rollout)

@@ -696,6 +696,18 @@ def test_a_rolled_back_version_stays_out_until_it_is_admitted() -> None:
     assert steering.route_text(rollout, has_losers=False) == ""
 
 
+def test_the_retired_version_is_the_last_resort_before_one_that_was_rolled_back() -> None:
+    run = Run()
+    run.rollout.marks = run.rollout.marks._replace(kept_out=["bad"])
+    run.obey("promote-all")
+    assert run.wait(2_000)[0] == "done"
+    run.rollout.marks = run.rollout.marks._replace(is_tidy=True)
+    instances = [instance(1, "v1"), instance(2, "v2"), instance(3, "bad")]
+    assert [on for on, _ in marked(run.rollout, instances).values()] == [False, True, False]
+    instances[1] = replace(instances[1], healthy=False)
+    assert [on for on, _ in marked(run.rollout, instances).values()] == [True, True, False]
+
+
 def test_a_rollback_that_an_older_node_has_stored_is_kept_out_too() -> None:
     run = Run()
     run.obey("abort")

@@ -60,7 +60,11 @@ def test_a_record_is_written_again_as_its_release_wrote_it(name: str) -> None:
 @pytest.mark.parametrize("line", WITH_VIEWS)
 def test_the_view_keeps_every_released_field(line: Any) -> None:
     view = view_of(opened(line))
-    assert json.loads(view.model_dump_json(include={*line["view"]})) == line["view"]
+    released = {
+        name: {*value} if name == "takeover" and value else True
+        for name, value in line["view"].items()
+    }
+    assert json.loads(view.model_dump_json(include=released)) == line["view"]
     assert len(line["view"]) == 66
     assert state_shown(view) == opened(line)
 

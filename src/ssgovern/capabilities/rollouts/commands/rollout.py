@@ -415,7 +415,7 @@ async def abort(target: Target, /, service: str) -> int:
 @click.argument("version", default="", metavar="[VERSION]")
 @client_command
 async def admit(target: Target, /, service: str, version: str) -> None:
-    """Allow calls to a rolled-back version again, at once and without a comparison."""
+    """Allow calls to a rolled-back or retired version again, at once and without a comparison."""
     from ssgovern.capabilities.rollouts.commands import progress
 
     async with connected(target) as registry:

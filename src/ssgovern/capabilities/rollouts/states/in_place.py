@@ -11,7 +11,6 @@ from ssgovern.capabilities.rollouts.states.table import Transition
 from ssgovern.capabilities.rollouts.states.transitions import (
     PAUSE_MS_MIN,
     act_on,
-    add_kept_out,
     await_instances,
     decide,
     enter,
@@ -104,8 +103,9 @@ def _watch_alone(rollout: Rollout, seen: Seen) -> None:
 def _end_alone(rollout: Rollout, now_ms: int, unjudged: str) -> None:
     if rollout.is_on_hold:
         return
+    kept_out = rollout.marks.kept_out
     decide(rollout, Transition.PROMOTE, now_ms)
     rollout.phase = Decided("retiring", unjudged=unjudged)
-    if not (unjudged or had_share(rollout)):
-        # A supervisor may restart the crashed version that this hotfix replaces, so keep it out.
-        add_kept_out(rollout, rollout.fleet.old_versions)
+    if unjudged:
+        # Without a verdict, nothing says that the old version is the worse one.
+        rollout.marks = rollout.marks._replace(kept_out=kept_out)

@@ -170,14 +170,15 @@ def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
 
 
 def admit(rollout: Rollout, version: str) -> None:
-    """Let in a version that is kept out, by default the only one. Raises if there is none."""
+    """Let in a version that is kept out, by default the one just rolled back, or the only one."""
     if not rollout.is_over:
         raise RevisionConflictError(
             f"rollout {rollout.number} is {rollout.state}: let it end first"
         )
     keep_out(rollout)
     out = rollout.marks.kept_out
-    version = version or (out[0] if len(out) == 1 else "")
+    likely = [rollout.plan.to] if rollout.plan.to in out else out
+    version = version or (likely[0] if len(likely) == 1 else "")
     if version not in out:
         choice = f"name one of {', '.join(out)}" if out else "no version is kept out"
         raise NotFoundError(f"cannot admit {version or 'a version'}: {choice}")

@@ -161,8 +161,11 @@ def _switches_of_sides(rollout: Rollout, sides: Sides) -> dict[str, bool]:
 def _switches_of_others(rollout: Rollout, instances: Sequence[Instance]) -> dict[str, bool]:
     """Return the same for the versions that are kept out or have just been admitted."""
     admitted, kept_out = rollout.marks.admitted, rollout.marks.kept_out
-    is_needed = all(each.version in kept_out for each in serving(rollout, instances))
-    switches = dict.fromkeys(admitted, True) | dict.fromkeys(kept_out, is_needed)
+    healthy = {each.version for each in serving(rollout, instances)}
+    # As a last resort, the version that served before is better than one that was rolled back.
+    resort = healthy.intersection(rollout.fleet.old_versions) or {*kept_out}
+    needed = resort if healthy.issubset(kept_out) else set()
+    switches = dict.fromkeys(admitted, True) | {version: version in needed for version in kept_out}
     # An instance is disabled before it is healthy, so that no caller finds it in between.
     known = (each for each in instances if takes_part(each) and each.version in switches)
     return {each.id: switches[each.version] for each in known}

@@ -82,12 +82,9 @@ def watch_hold(rollout: Rollout, serving: Sequence[Instance], now_ms: int) -> No
     marks, hold = rollout.marks, rollout.hold.model_copy()
     winners = sum(each.version in hold.holds for each in serving)
     others = {each.version for each in serving if each.enabled} - {*hold.holds, *marks.kept_out}
-    if not marks.is_tidy:
+    if winners or not marks.is_tidy:
         others -= {*rollout.fleet.old_versions}
-    if winners >= hold.instances:
-        hold.instances, hold.fewer_since_ms = winners, 0
-    else:
-        hold.fewer_since_ms = hold.fewer_since_ms or now_ms
+    _count_winners(hold, winners, now_ms)
     is_settled = not hold.instances or 0 < hold.fewer_since_ms <= now_ms - limits.ROLLOUT_HOLD_MS
     if is_settled and others and not winners:
         hold = hold.holding(sorted(others))
@@ -98,3 +95,11 @@ def watch_hold(rollout: Rollout, serving: Sequence[Instance], now_ms: int) -> No
         if is_settled and winners:
             hold.instances, hold.fewer_since_ms = winners, 0
     rollout.marks = marks._replace(takeover=hold)
+
+
+def _count_winners(hold: Takeover, winners: int, now_ms: int) -> None:
+    """Follow the winner's size. A restart without a gap adds an instance only for a short time."""
+    hold.fewer_since_ms = (hold.fewer_since_ms or now_ms) if winners < hold.instances else 0
+    hold.more_since_ms = (hold.more_since_ms or now_ms) if winners > hold.instances else 0
+    if not hold.instances or 0 < hold.more_since_ms <= now_ms - limits.ROLLOUT_SURPLUS_MS:
+        hold.instances, hold.more_since_ms = winners, 0

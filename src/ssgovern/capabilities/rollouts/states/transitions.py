@@ -120,6 +120,9 @@ def decide(
     if (taken := rollout.marks.takeover) and rollout.plan.to:
         winners = [rollout.plan.to] if how is Transition.PROMOTE else rollout.fleet.old_versions
         rollout.marks = rollout.marks._replace(takeover=taken.holding(winners))
+    if how is Transition.PROMOTE and rollout.plan.to:
+        # A supervisor may start the retired version again.
+        _add_kept_out(rollout, rollout.fleet.old_versions)
     keep_out(rollout)
 
 
@@ -135,10 +138,10 @@ def discard(rollout: Rollout, now_ms: int, by: str) -> None:
 def keep_out(rollout: Rollout) -> None:
     """Keep a rolled-back version out, also one that an older node has rolled back."""
     if rollout.state in ROLLED_BACK and not rollout.marks.is_tidy:
-        add_kept_out(rollout, [rollout.plan.to])
+        _add_kept_out(rollout, [rollout.plan.to])
 
 
-def add_kept_out(rollout: Rollout, versions: Sequence[str]) -> None:
+def _add_kept_out(rollout: Rollout, versions: Sequence[str]) -> None:
     """Let these versions get no calls until they are admitted."""
     out = dict.fromkeys(filter(None, (*rollout.marks.kept_out, *versions)))
     rollout.marks = rollout.marks._replace(kept_out=[*out][-limits.ROLLOUT_KEPT_OUT_MAX :])
