@@ -24,9 +24,10 @@ VARIANTS = {
 """Each has a folder, so that `kubectl apply` of the parent fails instead of choosing one."""
 
 # As in the manifests of earlier releases, which must upgrade in place on any number of hosts.
+# The guard names its namespace, which a plain manifest does not know.
 _VALUES = (
     "image.repository=ss-govern,replicas=null,spread=preferred,"
-    "collector.tokenSecret=ss-govern-collector"
+    "collector.tokenSecret=ss-govern-collector,updateGuard=false"
 )
 _HEAD = """\
 # Three or more nodes and a collector. Set your image in both; see docs/en/operate/kubernetes.md.

@@ -142,7 +142,7 @@ def test_nacos_s_node_ports_are_1000_apart(plane: ControlPlane) -> None:
 def test_without_the_guard_helm_stops_no_second_node(plane: ControlPlane) -> None:
     """It refuses only what restarts a ready node, and its commands repair the one that is down."""
     here = plane.namespace("unguarded")
-    here.run(INSTALL)
+    here.run(f"{INSTALL},updateGuard=false")
     here.roll_out(3)
     here.report("ss-govern-2", is_ready=False)
     here.run(f"{UPGRADE} --set settings.session.ttl_ms=9000")
@@ -168,7 +168,7 @@ def test_without_the_guard_helm_stops_no_second_node(plane: ControlPlane) -> Non
 def test_the_guard_follows_the_nodes(plane: ControlPlane, tmp_path: Path) -> None:
     """It holds an update while a dead node's pod is still ready, also once it is created again."""
     here, papers = plane.namespace("guarded"), Papers(tmp_path / "tls")
-    here.run(f"{INSTALL},updateGuard=true,zoneLookup=true")
+    here.run(f"{INSTALL},zoneLookup=true")
     here.run(f"{UPGRADE} --set zoneLookup=false")
     pods, ports = here.roll_out(3), [free_port(2) for _ in range(3)]
 
@@ -237,7 +237,7 @@ def test_the_guard_follows_the_nodes(plane: ControlPlane, tmp_path: Path) -> Non
 def test_the_guard_holds_a_controller_without_an_account_of_its_own(plane: ControlPlane) -> None:
     """Regression: it matched nothing then. It must not hold the removal of the release."""
     here = plane.namespace("one-user")
-    here.run(f"{INSTALL},updateGuard=true,zoneLookup=true")
+    here.run(f"{INSTALL},zoneLookup=true")
     pods = here.roll_out(3)
     # A node would set this mark. The budget is no guide after a test has deleted the policies.
     here.run("kubectl annotate pods --all ss-govern/may-stop=false")

@@ -25,10 +25,10 @@ replicas: 3
 # required: one node on each host. preferred: nodes share a host if they must.
 spread: required
 
-# true makes every update of the nodes wait while one of them is down, whichever tool started it.
-# It needs Kubernetes 1.30, and creates admission policies, which stay until you delete them.
-# The nodes must be able to reach the API server.
-updateGuard: false
+# Every update of the nodes waits while one of them is down, whichever tool started it. This creates
+# admission policies, which stay until you delete them. The nodes must be able to reach the API
+# server. Set it to false before Kubernetes 1.30, or if you have no rights to the whole cluster.
+updateGuard: true
 
 # Above 0, the nodes' pods get a PriorityClass with this value. On full hosts, they then displace
 # pods of a lower priority, such as gateways and applications. Or else set priorityClassName.

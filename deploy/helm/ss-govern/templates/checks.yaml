@@ -26,7 +26,7 @@
 {{- fail "set either priority, which creates a class, or priorityClassName, which names your own" }}
 {{- end }}
 {{- if and .Values.updateGuard (semverCompare "<1.30.0-0" .Capabilities.KubeVersion.Version) }}
-{{- fail "updateGuard needs Kubernetes 1.30: set it to false" }}
+{{- fail "the guard for updates needs Kubernetes 1.30. Set updateGuard=false, and then never roll back or restart the nodes while one of them is down" }}
 {{- end }}
 
 {{- /* An upgrade that forgets its values must not cut the nodes off from each other. */}}

@@ -62,8 +62,9 @@ Then install the cluster, from a checkout and with your own image:
   kubectl create namespace {namespace}
   kubectl apply -k {folder}
   helm install {release} deploy/helm/ss-govern -n {namespace} -f {folder}/values.yaml \\
-      --set image.repository=REGISTRY/ss-govern,updateGuard=true,priority=1000
-The last two values need rights to the whole cluster, and updateGuard needs Kubernetes 1.30.
+      --set image.repository=REGISTRY/ss-govern,priority=1000
+Without rights to the whole cluster, omit priority. Then, or before Kubernetes 1.30, add
+updateGuard=false.
 """
 _CHART_RENEWAL = """\
 To renew the certificate of a running cluster, copy it into the folder from which you installed the
