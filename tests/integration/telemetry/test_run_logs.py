@@ -142,6 +142,18 @@ def test_a_terminal_stays_one_and_nothing_waits_for_a_collector() -> None:
     assert (process.returncode, shown == wanted) == (0, True)
 
 
+@pytest.mark.parametrize(("own", "expected"), [("", b"always_on\n"), ("xray", b"xray\n")])
+def test_otel_counts_every_call_unless_the_program_has_a_sampler(
+    monkeypatch: pytest.MonkeyPatch, own: str, expected: bytes
+) -> None:
+    """Regression: behind a governed caller, it reported 1% of its queries and calls."""
+    monkeypatch.setenv("OTEL_TRACES_SAMPLER", own)
+    program = "import os; print(os.environ['OTEL_TRACES_SAMPLER'])"
+    options = "--otel", "--timeout", "0.2"
+    with run(f"127.0.0.1:{free_port()}", program, *options, stdout=subprocess.PIPE) as process:
+        assert process.communicate(timeout=60)[0] == expected
+
+
 def test_otel_starts_the_program_without_a_node_but_never_beside_another_endpoint(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

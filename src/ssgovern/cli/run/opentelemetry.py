@@ -25,6 +25,7 @@ from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder
 
 _EXPORTER, _ATTRIBUTES = "OTEL_EXPORTER_OTLP_", "OTEL_RESOURCE_ATTRIBUTES"
+_SAMPLER = "OTEL_TRACES_SAMPLER"
 _OVERRIDING = re.compile(rf"{_EXPORTER}(\w+_)?(ENDPOINT|HEADERS|PROTOCOL|CERTIFICATE)").fullmatch
 _DEFAULT_PORT = 4318
 
@@ -81,6 +82,8 @@ async def variables(
     return {
         **{_EXPORTER + key: value for key, value in exporter.items() if value},
         "OTEL_SERVICE_NAME": service,
+        # Calls are counted from spans, and the default sampler follows our callers' 1%.
+        _SAMPLER: os.environ.get(_SAMPLER) or "always_on",
         # Of two attributes with the same key, the later one counts.
         _ATTRIBUTES: ",".join(filter(None, (os.environ.get(_ATTRIBUTES), *pairs))),
     }
