@@ -88,6 +88,10 @@ OTHER_RESPONSES: dict[str, tuple[MessageType, Message]] = {
         MessageType.DEREGISTER,
         native_pb2.DeregisterResponse(epoch=1, revision=301, removed=True, before=BEFORE),
     ),
+    "update-disabled": (
+        MessageType.UPDATE,
+        native_pb2.UpdateResponse(epoch=1, revision=302, disabled_for_ms=45_000),
+    ),
     "update-told": (
         MessageType.UPDATE,
         native_pb2.UpdateResponse(

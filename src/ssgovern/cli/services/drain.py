@@ -175,7 +175,7 @@ async def drain(
     """Take INSTANCE of SERVICE out of traffic, and wait until all subscribers have applied that."""
 
     def pause_s(delivery: Delivery) -> float:
-        return cache_time_s(delivery.unconfirmed_ports) if grace is None else grace
+        return cache_time_s(delivery) if grace is None else grace
 
     def print_progress(delivery: Delivery) -> None:
         print_unconfirmed(delivery)
@@ -200,9 +200,7 @@ async def drain(
         release = await _counting_programs(registry, release)
     drained = release.drained
     assert drained is not None, "a drain reports its delivery"
-    are_caches_out = drained.complete and pause_s(drained) >= cache_time_s(
-        drained.unconfirmed_ports
-    )
+    are_caches_out = drained.complete and pause_s(drained) >= cache_time_s(drained)
     code = report(target, release, warns_of_ports=not are_caches_out)
     if deregister and release.complete and release.gone is None:
         if not target.json:

@@ -749,11 +749,7 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
 
         async def pause(delivery: Delivery) -> None:
             nonlocal deadline
-            pause_s = (
-                default_pause_s(delivery.unconfirmed_ports, not any_owner)
-                if grace is None
-                else grace
-            )
+            pause_s = default_pause_s(delivery, not any_owner) if grace is None else grace
             if pause_s and on_progress is not None:
                 on_progress(delivery)
             deadline += pause_s

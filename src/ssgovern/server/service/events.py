@@ -142,6 +142,16 @@ def _matching(
             yield number, event
 
 
+def disabled_since_ms(recent: RecentEvents, key: ServiceKey, instance_id: str) -> int | None:
+    """Return when a disabled instance last took calls, or None if the node does not remember."""
+    for _, event in recent.newest():
+        if event.entry.id == instance_id and event.entry.key == key:
+            before = event.before
+            if before is None or not _decoded(before.encoded).out_of_service:
+                return event.time_ms
+    return None
+
+
 def changes_between(
     before: model_pb2.Instance, after: model_pb2.Instance | None
 ) -> list[tuple[str, str, str]]:

@@ -355,16 +355,18 @@ class InstanceChange(_message.Message):
     def __init__(self, weight: _Optional[float] = ..., status: _Optional[_Union[_model_pb2.Status, str]] = ..., out_of_service: _Optional[bool] = ..., metadata_set: _Optional[_Mapping[str, str]] = ..., metadata_remove: _Optional[_Iterable[str]] = ..., metadata_clear: _Optional[bool] = ..., reset: _Optional[bool] = ..., mark_kept_ms: _Optional[int] = ...) -> None: ...
 
 class UpdateResponse(_message.Message):
-    __slots__ = ("epoch", "revision", "instance", "before")
+    __slots__ = ("epoch", "revision", "instance", "before", "disabled_for_ms")
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
     INSTANCE_FIELD_NUMBER: _ClassVar[int]
     BEFORE_FIELD_NUMBER: _ClassVar[int]
+    DISABLED_FOR_MS_FIELD_NUMBER: _ClassVar[int]
     epoch: int
     revision: int
     instance: _model_pb2.Instance
     before: _model_pb2.Instance
-    def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instance: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ..., before: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ...) -> None: ...
+    disabled_for_ms: int
+    def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., instance: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ..., before: _Optional[_Union[_model_pb2.Instance, _Mapping]] = ..., disabled_for_ms: _Optional[int] = ...) -> None: ...
 
 class RenewRequest(_message.Message):
     __slots__ = ("renewals", "reach", "via_node", "is_of_connections")

@@ -119,6 +119,8 @@ class Delivery:
     """
     doubts: tuple[Doubt, ...] = ()
     """Why running subscribers may be missing. A delivery with doubts is not complete."""
+    disabled_for_s: float = 0.0
+    """In a drain, how long the instance had been disabled before, which shortens the pause."""
 
     def __bool__(self) -> bool:
         return self.complete

@@ -10,6 +10,7 @@ instance that was registered under the same id in the meantime is not removed.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from typing import NamedTuple
 
 from ssgovern.errors import (
@@ -56,6 +57,7 @@ async def drain_instance(
         change = native_pb2.InstanceChange(out_of_service=True)
     updated = await steps.update(change)
     delivery = await steps.wait(LogPosition(updated.epoch, updated.revision))
+    delivery = replace(delivery, disabled_for_s=updated.disabled_for_ms / 1000.0)
     if not delivery.complete:
         return delivery, None
     await steps.pause(delivery)

@@ -29,7 +29,12 @@ from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.operating.subscribers import Delivery
 from ssgovern.sdk.client.registering.handover import begin_handover, end_handover
 from ssgovern.sdk.client.registering.registration import Registration, checked
-from ssgovern.sdk.client.registering.stop_pause import GRACE_PERIOD, grace_period_s, stop_pause
+from ssgovern.sdk.client.registering.stop_pause import (
+    GRACE_PERIOD,
+    GRACE_S,
+    grace_period_s,
+    stop_pause,
+)
 from ssgovern.sdk.client.registry import Registry
 
 DRAIN_S = 5.0
@@ -209,12 +214,13 @@ class Presence:
         if release.drained is not None and not release.complete:
             self._log(WARNING, f"after {timeout:g} s {_lacking(release.drained)} that {name} stops")
         if grace is None:
-            ports = release.drained.unconfirmed_ports if release.drained is not None else ()
-            grace = self._pause_s(name, ports, killed_at_s - loop.time())
+            grace = self._pause_s(name, release.drained, killed_at_s - loop.time())
         await asyncio.sleep(grace)
 
-    def _pause_s(self, name: str, ports: Sequence[str], left_s: float) -> float:
-        pause = stop_pause(ports, left_s)
+    def _pause_s(self, name: str, drained: Delivery | None, left_s: float) -> float:
+        if drained is None:
+            return GRACE_S
+        pause, ports = stop_pause(drained, left_s), drained.unconfirmed_ports
         serves = f"{name} serves {pause.seconds:.0f} s more for the callers at {', '.join(ports)}"
         if pause.seconds < pause.needed_s:
             self._log(

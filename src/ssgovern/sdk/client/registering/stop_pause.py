@@ -8,9 +8,10 @@ from __future__ import annotations
 
 import math
 import os
-from collections.abc import Collection
 from pathlib import Path
 from typing import NamedTuple
+
+from ssgovern.sdk.client.operating.subscribers import Delivery
 
 GRACE_S = 1.0
 """The time that calls in flight get to finish, after all subscribers have learned of a drain."""
@@ -31,22 +32,24 @@ class StopPause(NamedTuple):
     needed_s: float
 
 
-def cache_time_s(ports: Collection[str]) -> float:
-    """Return how long the callers at other registries' ports may keep a drained instance."""
-    return _EUREKA_CACHE_S if "eureka" in ports else _CACHE_S if ports else 0.0
+def cache_time_s(drained: Delivery) -> float:
+    """Return how long the callers at other registries' ports may still keep a drained instance."""
+    ports = drained.unconfirmed_ports
+    whole_s = _EUREKA_CACHE_S if "eureka" in ports else _CACHE_S if ports else 0.0
+    return max(0.0, whole_s - math.floor(drained.disabled_for_s))
 
 
-def stop_pause(ports: Collection[str], left_s: float) -> StopPause:
+def stop_pause(drained: Delivery, left_s: float) -> StopPause:
     """Return the pause for callers at other registries' ports, `left_s` before a kill."""
-    needed_s = max(GRACE_S, cache_time_s(ports))
+    needed_s = max(GRACE_S, cache_time_s(drained))
     return StopPause(max(GRACE_S, min(needed_s, left_s - _CLEANUP_S)), needed_s)
 
 
-def default_pause_s(ports: Collection[str], is_stopping: bool) -> float:
+def default_pause_s(drained: Delivery, is_stopping: bool) -> float:
     """Return a drain's pause. A process that drains itself must also outlive the pause."""
-    if ports and is_stopping:
-        return stop_pause(ports, grace_period_s()).seconds
-    return cache_time_s(ports)
+    if drained.unconfirmed_ports and is_stopping:
+        return stop_pause(drained, grace_period_s()).seconds
+    return cache_time_s(drained)
 
 
 def grace_period_s() -> float:

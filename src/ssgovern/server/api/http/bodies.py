@@ -299,6 +299,9 @@ class Drained(Body):
     unconfirmed_ports: list[str] = Field(
         description="ports of other registries, whose callers confirm nothing"
     )
+    disabled_for_ms: int = Field(
+        description="how long it had been disabled before, which counts towards their caches' time"
+    )
     unreachable_nodes: list[int] = Field(
         description="nodes that did not answer for their subscribers"
     )

@@ -155,7 +155,8 @@ def _propose(
         answer = replies.UpdateReply(
             connection,
             request_id,
-            tell_before=request.tell_before,
+            request,
+            registry.events,
             may_read=_may_read(connection, session, request),
         )
         registry.update(session, request, _AuditedReply(permit, request, answer), author)

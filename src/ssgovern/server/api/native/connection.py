@@ -777,7 +777,7 @@ class NativeConnection(FrameConnection):
     def _on_update(self, session: ServerSession, request_id: int, body: bytes) -> None:
         self.take_slot()
         request = decode(native_pb2.UpdateRequest, body)
-        waiter = replies.UpdateReply(self, request_id, tell_before=request.tell_before)
+        waiter = replies.UpdateReply(self, request_id, request, self.host.registry.events)
         self.host.registry.update(session, request, waiter)
         self.in_flight += 1
 

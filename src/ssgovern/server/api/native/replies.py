@@ -10,9 +10,11 @@ from typing import Protocol
 
 from ssgovern.compiled import twin
 from ssgovern.core.registry.entries import Removal
+from ssgovern.core.registry.events import RecentEvents
 from ssgovern.core.replication.proposals import Proposal
 from ssgovern.model import DONE, Outcome
-from ssgovern.wire.codec import encode, error_to_wire
+from ssgovern.server.service.events import disabled_since_ms
+from ssgovern.wire.codec import encode, error_to_wire, key_from_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.handmade import register_response
 from ssgovern.wire.pb import model_pb2, native_pb2
@@ -152,18 +154,19 @@ class UpdateReply(_WriteReply):
     Without `may_read`, the response has only the id, revision and lease TTL.
     """
 
-    __slots__ = ("_may_read",)
+    __slots__ = ("_events", "_may_read", "_request")
 
     def __init__(
         self,
         connection: ReplyTo,
         request_id: int,
+        request: native_pb2.UpdateRequest,
+        events: RecentEvents,
         *,
-        tell_before: bool = False,
         may_read: bool = True,
     ) -> None:
-        super().__init__(connection, request_id, tell_before=tell_before)
-        self._may_read = may_read
+        super().__init__(connection, request_id, tell_before=request.tell_before)
+        self._request, self._events, self._may_read = request, events, may_read
 
     def on_outcome(self, proposal: Proposal, outcome: Outcome) -> None:
         connection = self._connection
@@ -174,6 +177,7 @@ class UpdateReply(_WriteReply):
             )
             return
         instance = model_pb2.Instance.FromString(outcome.encoded)
+        disabled_for_ms = self._disabled_for_ms(instance, proposal.record.time_ms)
         if not self._may_read:
             instance = model_pb2.Instance(
                 id=instance.id, revision=instance.revision, lease_ms=instance.lease_ms
@@ -183,8 +187,18 @@ class UpdateReply(_WriteReply):
             revision=proposal.revision,
             instance=instance,
             before=self._before(outcome),
+            disabled_for_ms=disabled_for_ms,
         )
         connection.reply(MessageType.UPDATE, self._request_id, encode(response))
+
+    def _disabled_for_ms(self, instance: model_pb2.Instance, now_ms: int) -> int:
+        change = self._request.change
+        is_drain = change.out_of_service or change.status == model_pb2.STATUS_STOPPING
+        if not (is_drain and instance.out_of_service):
+            return 0
+        key = key_from_wire(self._request.service)
+        since_ms = disabled_since_ms(self._events, key, instance.id)
+        return 0 if since_ms is None else max(0, now_ms - since_ms)
 
 
 class GoodbyeReply(_Reply):

@@ -12,6 +12,7 @@ from support.ports import free_port
 
 from ssgovern.cli.options import Target
 from ssgovern.cli.services.drain import drain
+from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.registering.stop_pause import GRACE_PERIOD
 
 _LONG_S = 20.0, 33.0, 70.0
@@ -91,3 +92,27 @@ def test_a_program_that_drains_itself_outlives_the_pause(
         assert pauses == [20.0]
 
     with_protocols(tmp_path, "eureka", body)
+
+
+@pytest.mark.parametrize("interface", ["owner", "sdk", "command", "http", "console"])
+def test_a_drain_counts_the_time_for_which_the_instance_was_disabled(
+    tmp_path: Path, interface: str, pauses: list[float], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: a stop after an operator's drain paused for the whole time again."""
+    port, wall_ms, skipped_ms = free_port(), RealRuntime.wall_ms, [0]
+    began_ms = wall_ms(RealRuntime())
+    monkeypatch.setattr(RealRuntime, "wall_ms", lambda _: began_ms + skipped_ms[0])
+
+    async def body(served: Served) -> None:
+        own = await served.registry.register("pay", host="10.0.0.1", port=80, instance_id="b")
+        await served.http["eureka"].get("/eureka/apps")
+        for is_enabled, then_ms in ((False, 5_000), (True, 5_000), (False, 37_000)):
+            await served.registry.update("pay", "b", enabled=is_enabled, any_owner=True)
+            skipped_ms[0] += then_ms
+        if interface == "owner":
+            assert await own.drain()
+        else:
+            await _drain(served, port, interface, "b", None)
+        assert pauses == [33.0]
+
+    with_protocols(tmp_path, "eureka", body, {"http.port": str(port)})

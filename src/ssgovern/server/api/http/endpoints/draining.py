@@ -110,6 +110,7 @@ async def drain(context: ApiContext, request: ApiRequest) -> Answer:
             rejected_total=delivery.rejected_total,
             silent_total=delivery.silent_total,
             unconfirmed_ports=list(delivery.unconfirmed_ports),
+            disabled_for_ms=round(1000 * delivery.disabled_for_s),
             unreachable_nodes=list(delivery.unanswered),
             doubts=delivery.explain_doubts(),
         )
@@ -144,7 +145,7 @@ async def drain_via_cluster_client(
 
     async def pause(delivery: Delivery) -> None:
         # A lease's owner pauses by itself, because only it knows when it will be killed.
-        needed_s = cache_time_s(delivery.unconfirmed_ports) if target.lease is None else 0.0
+        needed_s = cache_time_s(delivery) if target.lease is None else 0.0
         if pause_ms := round(1000 * needed_s) if grace_ms is None else grace_ms:
             give_time(pause_ms + 4 * limits.HTTP_FORWARD_MS)
             await asyncio.sleep(pause_ms / 1000.0)

@@ -56,6 +56,7 @@ public final class FakeNode implements AutoCloseable {
 
   /** The ports of other registries that a drain names. */
   public volatile List<String> unconfirmedPorts = new ArrayList<>();
+  public volatile long disabledForMs;
 
   /** Members for the next responses to polls at rest, one map for each response. */
   public final Queue<Map<String, Object>> script = new ConcurrentLinkedQueue<>();
@@ -144,6 +145,7 @@ public final class FakeNode implements AutoCloseable {
       services.keySet().forEach(each -> names.add(Json.object("service", each)));
       answer.put("services", names);
       answer.put("unconfirmed_ports", unconfirmedPorts);
+      answer.put("disabled_for_ms", disabledForMs);
     }
     if (status == 503) {
       answer = Json.object("type", "urn:ss-govern:error:overloaded", "detail", "no room");

@@ -392,7 +392,8 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       LOG.warn("cannot drain, and leaving without the callers' confirmation: " + e.getMessage());
       return false;
     }
-    drainedNs = System.nanoTime();
+    long disabledForMs = (long) drained.number("disabled_for_ms", 0);
+    drainedNs = System.nanoTime() - TimeUnit.MILLISECONDS.toNanos(disabledForMs);
     unconfirmedPorts = drained.get("unconfirmed_ports").list(Json::text);
     if (drained.flag("applied")) {
       LOG.info("drained: " + (int) drained.number("subscribers") + " callers have confirmed");

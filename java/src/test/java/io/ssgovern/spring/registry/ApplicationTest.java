@@ -79,6 +79,17 @@ class ApplicationTest extends Fixture {
     assertTrue(pauseMs <= 1000 * pauseS && pauseMs >= 600 * pauseS, pauseMs + " ms");
   }
 
+  /** Regression: the pause began anew, although an operator had drained the instance. */
+  @Test
+  void stopCountsTheTimeSinceAnEarlierDrain() {
+    node.unconfirmedPorts = Collections.singletonList("eureka");
+    node.disabledForMs = 70_000;
+    start("ssgovern.port", 80, "ssgovern.drain-pause", null, "SS_GOVERN_GRACE_PERIOD", "120");
+    Registrar registrar = context.getBean(Registrar.class);
+    registrar.leave();
+    assertEquals(1000, registrar.pauseMs(System.nanoTime()));
+  }
+
   @ParameterizedTest
   @CsvSource({"other,graceful", "server.shutdown,immediate"})
   void callsUnderWayAreFinishedUnlessTheApplicationChoosesOtherwise(String name, String expected) {
