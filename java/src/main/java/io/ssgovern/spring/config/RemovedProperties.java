@@ -39,25 +39,56 @@ final class RemovedProperties {
   void apply(BindingPoints.Prefixed bean, EnvironmentDiff change) {
     Object live = bean.isFixed ? null : beans.getSingleton(bean.name);
     Object target = live == null ? null : AopProxyUtils.getSingletonTarget(live);
-    for (String each : change.removed) {
-      // Binding replaces a list as a whole.
-      String key = each.replaceFirst("\\[\\d+].*", "");
-      if (live != null && EnvironmentDiff.isUnder(bean.prefix, key) && !isSet(key, change.after)) {
-        try {
-          if (bean.hasFactory
-              || bean.hasStaticSetters
-              || !reset(
-                  target == null ? live : target,
-                  dryRun.copy(bean, change.after),
-                  ConfigurationPropertyName.adapt(key, '.'),
-                  bean.prefix.getNumberOfElements())) {
-            kept.add(key);
-          }
-        } catch (BindException | BeansException | UnsupportedOperationException e) {
-          kept.add(key);
-        }
+    for (String key : change.removed) {
+      if (live != null && EnvironmentDiff.isUnder(bean.prefix, key)) {
+        apply(bean, target == null ? live : target, key, change);
       }
     }
+  }
+
+  private void apply(
+      BindingPoints.Prefixed bean, Object live, String removed, EnvironmentDiff change) {
+    int start = bean.prefix.getNumberOfElements();
+    String key = removed;
+    try {
+      // Binding merges a map, but replaces a list as a whole. Both can have numbers in brackets.
+      boolean isEntry = isInMap(live, ConfigurationPropertyName.adapt(removed, '.'), start);
+      key = isEntry ? removed : removed.replaceFirst("\\[\\d+].*", "");
+      // Two keys of a map may be one property's name, such as A_1 and a1.
+      if (!isEntry && isSet(key, change.after)) {
+        return;
+      }
+      ConfigurationPropertyName name = ConfigurationPropertyName.adapt(key, '.');
+      if (bean.hasFactory
+          || bean.hasStaticSetters
+          || !reset(live, dryRun.copy(bean, change.after), name, start)) {
+        kept.add(key);
+      }
+    } catch (BindException | BeansException | UnsupportedOperationException e) {
+      kept.add(key);
+    }
+  }
+
+  /** Whether the elements of a name from {@code index} on lead into a map before any list. */
+  private static boolean isInMap(Object live, ConfigurationPropertyName name, int index) {
+    if (live == null || live instanceof Map || index >= name.getNumberOfElements()) {
+      return live instanceof Map;
+    }
+    BeanWrapper wrapper = new BeanWrapperImpl(live);
+    String property = propertyOf(wrapper, name, index);
+    return property != null
+        && wrapper.isReadableProperty(property)
+        && isInMap(wrapper.getPropertyValue(property), name, index + 1);
+  }
+
+  /** Returns the bean's property that an element of a name stands for, or null. */
+  private static String propertyOf(BeanWrapper bean, ConfigurationPropertyName name, int index) {
+    String wanted = name.getElement(index, ConfigurationPropertyName.Form.UNIFORM);
+    return Stream.of(bean.getPropertyDescriptors())
+        .map(PropertyDescriptor::getName)
+        .filter(each -> each.replace("_", "").equalsIgnoreCase(wanted))
+        .findAny()
+        .orElse(null);
   }
 
   /** Returns the removed properties that a bean still has. */
@@ -82,13 +113,7 @@ final class RemovedProperties {
       return false;
     }
     BeanWrapper wrapper = new BeanWrapperImpl(live);
-    String wanted = name.getElement(index, ConfigurationPropertyName.Form.UNIFORM);
-    String property =
-        Stream.of(wrapper.getPropertyDescriptors())
-            .map(PropertyDescriptor::getName)
-            .filter(each -> each.replace("_", "").equalsIgnoreCase(wanted))
-            .findAny()
-            .orElse(null);
+    String property = propertyOf(wrapper, name, index);
     if (property == null) {
       // The bean never had it.
       return true;

@@ -103,7 +103,12 @@ class ImportTest {
   @ConfigurationProperties("flags")
   public static class Flags {
     private final Map<String, String> names = new TreeMap<>();
+    private final Map<Long, List<String>> tenants = new TreeMap<>();
     private int maxWait = 5;
+
+    public Map<Long, List<String>> getTenants() {
+      return tenants;
+    }
 
     public Map<String, String> getNames() {
       return names;
@@ -481,6 +486,23 @@ class ImportTest {
     assertEquals(DOUBT + "flags.unknown", change("{banner: hi, flags.names.b: y}").warning);
     Flags flags = context.getBean(Flags.class);
     assertEquals("5 {b=y}", flags.maxWait + " " + flags.names);
+  }
+
+  /** Regression: a number in brackets was taken for the index of a list, and its entry stayed. */
+  @Test
+  void removedEntriesOfMapsDisappearWhateverTheirKeys() throws IOException {
+    String names = "names: {7: x, a_b: x, ab: x, Ab: x, '[/p.q]': x, '[张]': x}";
+    start("{banner: hi, flags: {tenants: {1001: [a, b], 1002: [c]}, " + names + "}}");
+    Flags flags = context.getBean(Flags.class);
+    assertEquals(2, flags.tenants.size());
+    assertEquals("", change("{banner: hi, flags: {tenants: {1001: [a]}, " + names + "}}").warning);
+    assertEquals("{1001=[a]}", flags.tenants.toString());
+    for (String entry : new String[] {"7: x, ", "a_b: x, ", "'[/p.q]': x, ", ", '[张]': x"}) {
+      int before = flags.names.size();
+      names = names.replace(entry, "");
+      change("{banner: hi, flags: {" + names + "}}");
+      assertEquals(before - 1, flags.names.size(), entry);
+    }
   }
 
   @Test
