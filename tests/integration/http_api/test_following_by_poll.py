@@ -177,7 +177,8 @@ def test_programs_share_a_limit_through_their_polls(site: Site, http: httpx.Clie
     grants = [share(each, reports=[report]).json()["grants"] for each in (one, other)]
     assert [each["holders"] for (each,) in grants] == [1, 2]
     assert share(one, takes=[take | {"burst": 0}]).status_code == 400
-    assert "no poll of the program" in share("never-polled").text
+    # Regression: behind a load balancer, a node without the program's poll refused the request.
+    assert share("polls-elsewhere", reports=[report]).json()["grants"][0]["holders"] == 3
 
 
 def test_a_fault_of_the_program_reaches_the_publisher(site: Site, http: httpx.Client) -> None:

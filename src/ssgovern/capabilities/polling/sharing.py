@@ -1,7 +1,8 @@
 """Handles `shareLimits`: passes a polling program's requests on to the primary of a service.
 
 They name the program as the holder of its shares. So the primary sees it as it sees an SDK client,
-and divides one limit among programs of both kinds.
+and divides one limit among programs of both kinds. Every node computes the same holder, so a load
+balancer may send each request to another node.
 """
 
 from __future__ import annotations
@@ -15,7 +16,7 @@ from google.protobuf.message import Message
 from ssgovern.capabilities.polling.programs import session_id_of
 from ssgovern.capabilities.polling.service import PollingService
 from ssgovern.capabilities.polling.services import bodies
-from ssgovern.errors import SsGovernError, UnavailableError
+from ssgovern.errors import SsGovernError
 from ssgovern.model import valid_key
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.calls.limiters.shared_limits import ask_primary
@@ -30,7 +31,6 @@ M = TypeVar("M", bound=Message)
 
 _RIGHTS = {"callee": "register", "caller": "read"}
 """As on the native port. The node's own client may do everything."""
-_NO_POLL = "this node has no poll of the program: send the request to the node that it polls"
 
 
 async def share(context: ApiContext, request: ApiRequest) -> Answer:
@@ -42,10 +42,10 @@ async def share(context: ApiContext, request: ApiRequest) -> Answer:
     if context.access is not None:
         context.access.check(request.scope.get(WHO), _RIGHTS[asked.side], *key)
     polling: PollingService = context.backend.services["polling"]
-    holder = session_id_of(request.caller, namespace, group, asked.id)
+    # Without a token, the caller is an address, which may be any of a load balancer's.
+    caller = request.caller if request.scope.get(WHO) else ""
+    holder = session_id_of(caller, namespace, group, asked.id)
     programs = polling.programs(context.backend)
-    if programs.find(holder) is None:
-        raise UnavailableError(_NO_POLL)
     registry = await context.backend.cluster_client.registry(namespace)
     client, service = registry.capability("rules"), key_to_wire(key)
 

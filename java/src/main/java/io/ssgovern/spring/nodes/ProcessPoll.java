@@ -54,7 +54,6 @@ final class ProcessPoll extends LongPoll {
   private Address polled;
   private volatile long lastNode;
   private volatile boolean usesOldRoutes;
-  private volatile long nextRepollNs = System.nanoTime();
 
   ProcessPoll(Follower follower, Nodes nodes, SsGovernProperties settings, PolledItems imported) {
     super(nodes, PAUSE_MS_MAX);
@@ -170,21 +169,10 @@ final class ProcessPoll extends LongPoll {
     LOG.info("following services again");
   }
 
-  /** Sends a request of {@code shareLimits}, which only the node of the poll can pass on. */
+  /** Sends a request of {@code shareLimits}, which any node passes on to the primary. */
   Json shareLimits(Map<String, Object> request) throws IOException {
     request.put("id", id);
-    try {
-      return nodes.sendOnce(path + "/limits", request);
-    } catch (IOException e) {
-      // The poll may be open at another node, or with an earlier token.
-      if (!follower.isCutOff
-          && !(e instanceof Nodes.RejectedException)
-          && System.nanoTime() - nextRepollNs >= 0) {
-        nextRepollNs = System.nanoTime() + TimeUnit.SECONDS.toNanos(1);
-        restart();
-      }
-      throw e;
-    }
+    return nodes.sendOnce(path + "/limits", request);
   }
 
   /** After {@link #stop}, reports that to the node, so that no drain waits for this process. */

@@ -7,7 +7,7 @@ import java.util.List;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 
-/** Sends the requests of one service's shared limits to the node that has this process's poll. */
+/** Sends the requests of one service's shared limits to a node. */
 final class Quota implements SharedLimits.Primary {
   private static final Log LOG = LogFactory.getLog(Quota.class);
 
