@@ -90,6 +90,23 @@ def test_a_limit_needs_a_guard_in_each_instance(followers: list[Subscriber], exp
     assert outcome("limit", "{rate: 5/s}", instances=[A, B], followers=followers) == expected
 
 
+@pytest.mark.parametrize(
+    ("callers", "expected"),
+    [
+        ("web", "enforced"),
+        ("tenant-7", "unknown no-matching-caller"),
+        ("10.9.9.9", "not-enforced caller-is-address"),
+        ("['*', '!10.9.9.9']", "not-enforced caller-is-address"),
+    ],
+)
+def test_a_rule_that_can_match_nobody_is_not_enforced(callers: str, expected: str) -> None:
+    processes = {
+        "followers": [guard("10.0.0.1", 80)],
+        "subscribers": [sdk("web", "10.0.0.3", roles.calling_as("web"))],
+    }
+    assert outcome("limit", f"{{match: {{caller: {callers}}}, rate: 5/s}}", **processes) == expected
+
+
 _TENANT = "{at: orders, match: {headers: {x-tenant: acme}}}"
 _OUTBOUND = client(
     "orders (proxy)", features=reported_by("sidecar"), roles=(roles.calling_as("orders"),)

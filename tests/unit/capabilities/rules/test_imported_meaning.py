@@ -198,6 +198,30 @@ def test_what_sentinel_closes_is_closed_at_the_service(rule: str) -> None:
 
 
 @pytest.mark.parametrize(
+    ("listed", "matching"),
+    [
+        (["limitApp: 10.0.0.9, strategy: 1"], ["10.0.0.9"]),
+        (["limitApp: '10.0.0.9, ::9', strategy: 0"], ["10.0.0.7", "web"]),
+        (["limitApp: '10.0.0.9,web', strategy: 1"], ["10.0.0.9", "web"]),
+        (["limitApp: '10.0.0.9,web', strategy: 0"], ["10.0.0.7", "::9"]),
+        (["limitApp: 10.0.0.9, count: 5"], ["10.0.0.9"]),
+        (
+            ["limitApp: other, count: 1", "limitApp: '::9', count: 5"],
+            ["10.0.0.7", "10.0.0.9", "web"],
+        ),
+    ],
+)
+def test_origins_that_are_addresses_match_addresses(listed: list[str], matching: list[str]) -> None:
+    """Regression: they were compared with the caller's name, so the wrong clients were refused."""
+    found = from_sentinel(*(f"app: shop, resource: /a, {each}" for each in listed))
+    clients = {each: PlainRequest(path="/a", ip=each) for each in ("10.0.0.7", "10.0.0.9", "::9")}
+    clients["web"] = PlainRequest(path="/a", ip="10.0.0.1", caller="web")
+    match = rules(found, "limit")[0].match
+    assert [name for name, request in clients.items() if holds(match, request)] == matching
+    assert says(found, "forward-headers-strategy")
+
+
+@pytest.mark.parametrize(
     ("name", "fitting", "others"),
     [
         ("/a/{id}", ["/a/7"], ["/a", "/a/7/b"]),

@@ -38,7 +38,7 @@ from ssgovern.sdk.rules.enforcers.starter import (
 from ssgovern.sdk.rules.enforcers.support import Gap
 from ssgovern.sdk.rules.language import roles
 from ssgovern.sdk.rules.language.fields import used_fields
-from ssgovern.sdk.rules.language.matching import compile_patterns
+from ssgovern.sdk.rules.language.matching import compile_patterns, parse_address
 from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
     GATEWAY_KINDS,
@@ -67,6 +67,8 @@ def process_statuses(
 ) -> list[ProcessStatus]:
     """Judge the processes of one service that would have to apply a rule of a document."""
     alone = replace(document, rules=(rule,))
+    if address := _address_as_caller(rule):
+        return [ProcessStatus("", "caller-is-address", address)]
     if document.kind in GATEWAY_KINDS:
         gateways = (e for e in evidence.followers if _is_gateway(e) and _serves(e, evidence))
         found = [_of_follower(each, alone, evidence) for each in gateways]
@@ -89,6 +91,8 @@ def process_statuses(
             return [ProcessStatus("", "absent-from-group")]
         return found or [ProcessStatus("", "no-gateway" if only_gateways else "no-callers")]
     found = list(_of_instances(alone, evidence))
+    if found and not any(e.cause for e in found) and _has_no_matching_caller(rule, evidence):
+        found.append(ProcessStatus("", "no-matching-caller", ", ".join(rule.match.caller)))
     if not found and document.service != EVERY_SERVICE:
         # The SDK applies the limits of an outside host or a guarded block in the caller.
         callers = (each for each in _governed_callers(evidence) if _is_sdk(each))
@@ -530,6 +534,21 @@ def _may_match(rule: Rule, client: Subscriber) -> bool:
     if roles.calling_as("") in client.roles:
         return _fits(rule, "")
     return not (roles.calling_as(name) in client.roles or name != client.client_name)
+
+
+def _address_as_caller(rule: Rule) -> str:
+    """Return an address that a rule compares with a caller's name; empty if there is none."""
+    names = (each.removeprefix("!") for match in matches_of(rule) for each in match.caller)
+    return next((each for each in names if parse_address(each)), "")
+
+
+def _has_no_matching_caller(rule: Rule, evidence: ServiceEvidence) -> bool:
+    """Whether a service applies a rule for certain callers, and none of them is known to call."""
+    if not rule.match.caller or of_sentinel.has_sentinel(evidence.service, evidence):
+        # Sentinel's origin is whatever the application's own code returns.
+        return False
+    callers = (each for each in evidence.subscribers if not _serves(each, evidence))
+    return not any(_may_match(rule, each) for each in callers)
 
 
 def _fits(rule: Rule, caller: str) -> bool:

@@ -61,6 +61,25 @@ CAUSES = {
     ),
     "no-callers": _idle(Text("the service has no known callers yet", "还没有调用方订阅该服务")),
     "no-gateway": _idle(Text("no gateway needs the rule yet", "还没有网关用到这条规则")),
+    "caller-is-address": ShortfallCause(
+        "not-enforced",
+        Text(
+            "`caller` is compared with a service's name, so {detail} matches no client",
+            "`caller` 比较的是服务名，因此 {detail} 不会匹配任何客户端",
+        ),
+        Text("Match addresses with `ip`", "请用 `ip` 匹配地址"),
+    ),
+    "no-matching-caller": ShortfallCause(
+        "unknown",
+        Text(
+            "no known caller has a name that fits {detail}, so the rule may match no call",
+            "没有已知调用方的名称符合 {detail}，因此这条规则可能不会匹配任何调用",
+        ),
+        Text(
+            "If that is not the name of a service, match by `headers` or `ip`",
+            "如果它不是服务名，请改用 `headers` 或 `ip` 匹配",
+        ),
+    ),
     "overridden": ShortfallCause(
         "overridden",
         Text(

@@ -33,6 +33,11 @@ _JAVA_TYPE = re.compile(r"(?:[a-z]\w*\.){2,}[A-Z][\w$]*")
 _SPRING_WILDCARD = re.compile(r"(\{(?:[^{}]|\{[^{}]*\})*\}|\*\*|\*|\?)")
 _CLOSED = {"concurrency": 0}
 _ORIGIN = "limitApp became 'caller', which only governed callers send, in the header ssg-caller"
+_ADDRESSES = (
+    "an address in limitApp became 'ip', the address that the service's web server reports. Behind"
+    " a gateway, that is the client's only with server.forward-headers-strategy=native in Spring,"
+    " or with `proxies` in the SDK's `govern`"
+)
 _EXCEPTIONS = (
     "a breaker on exceptions now counts 5xx, lost calls, and the failures that a service marks,"
     " such as an exception that its handler answers with 200. Unlike in Sentinel, a 4xx or a"
@@ -195,12 +200,27 @@ def _is_plain_template(route: str) -> bool:
     return all(re.fullmatch(r"[^{}*?]*(\{\w+\}[^{}*?]*)?", each) for each in route.split("/"))
 
 
-def _from(resource: _Resource, callers: str | list[str], conversion: Conversion) -> Plain:
-    """Return the match for the calls of a resource that come from some callers."""
+def _from(
+    resource: _Resource, origins: list[str], conversion: Conversion, *, is_excluding: bool = False
+) -> Plain:
+    """Return the match for the calls of a resource that come from some origins, or from others.
+
+    An origin is what the application's `RequestOriginParser` returns: a name or an address.
+    """
     if resource.at:
         raise NotCarriedError("it depends on the caller's own caller (limitApp)")
-    conversion.remark(_ORIGIN)
-    return resource.match | {"caller": callers}
+    addresses = [each for each in origins if parse_address(each)]
+    names = [exactly(each) for each in origins if each not in addresses]
+    if names or not addresses:
+        conversion.remark(_ORIGIN)
+    if not addresses:
+        # As in Sentinel, a request that names no caller is none of the others.
+        callers = ["*", *(f"!{each}" for each in names)] if is_excluding else names
+        return resource.match | {"caller": callers}
+    conversion.remark(_ADDRESSES)
+    listed: Plain = {"ip": addresses}
+    listed = {"any": [listed, {"caller": names}]} if names else listed
+    return resource.match | ({"not": listed} if is_excluding else listed)
 
 
 # --- kinds ---------------------------------------------------------------------------------
@@ -225,10 +245,10 @@ def _flow(
             and each.has("count")
             and not each.has("timeWindow", "paramIdx")
         }
-        others = [f"!{exactly(each)}" for each in sorted(named - {"default", "other"})]
-        rule |= {"match": _from(resource, ["*", *others], conversion), "by": ["caller"]}
+        match = _from(resource, sorted(named - {"default", "other"}), conversion, is_excluding=True)
+        rule |= {"match": match, "by": ["caller" if "caller" in match else "ip"]}
     elif origin != "default":
-        rule["match"] = _from(resource, exactly(origin), conversion)
+        rule["match"] = _from(resource, [origin], conversion)
     rule |= {"at": resource.at} | _amount(fields, conversion)
     conversion.add(resource.service, "limit", rule, resource.part)
 
@@ -305,14 +325,12 @@ def _degrade(fields: ForeignFields, resource: _Resource, conversion: Conversion)
 
 
 def _authority(fields: ForeignFields, resource: _Resource, conversion: Conversion) -> None:
-    callers = [exactly(e.strip()) for e in fields.text("limitApp").split(",") if e.strip()]
+    origins = [each.strip() for each in fields.text("limitApp").split(",") if each.strip()]
     strategy = fields.number("strategy")
-    if not callers or strategy not in (0, 1) or any(fields.unread()):
+    if not origins or strategy not in (0, 1) or any(fields.unread()):
         raise NotCarriedError("it has no count, and is no authority rule")
-    # For an allow list, reject every named caller that is not listed. As in Sentinel, a request
-    # that names no caller is let through.
-    rejected = callers if strategy else ["*", *(f"!{each}" for each in callers)]
-    rule = {"name": resource.name, "match": _from(resource, rejected, conversion)}
+    rejected = _from(resource, origins, conversion, is_excluding=not strategy)
+    rule = {"name": resource.name, "match": rejected}
     conversion.add(resource.service, "limit", rule | _CLOSED | {"answer": {"status": 403}})
 
 
