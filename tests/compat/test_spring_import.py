@@ -268,6 +268,26 @@ def test_a_gateway_keeps_its_routes_if_the_new_ones_are_bad(shop: Shop) -> None:
 
 
 @each_release
+def test_a_gateway_rejects_a_json_item_with_a_broken_route(shop: Shop, release: str) -> None:
+    """Regression: it confirmed the item, and had no routes after its next start."""
+
+    def routes(predicate: str, status: int) -> str:
+        route = {"id": "shop", "uri": "no://op", "predicates": [f"{predicate}=/shop"]}
+        return json.dumps([route | {"filters": [f"SetStatus={status}"]}])
+
+    imports = "ssgovern:routes.json?as=text"
+    shop.publish("routes.json", routes("Path", 201), "")
+    shop.grant("--uses config --reads routes.json")
+    program = shop.start(release, imports, main="ItemEdge").registered()
+    assert get(program.port, "/shop")[0] == 201
+    shop.publish("routes.json", routes("Path", 202))
+    assert get(program.port, "/shop")[0] == 202
+    assert "cannot build the routes" in shop.publish("routes.json", routes("Paht", 203), code=1)
+    assert get(program.port, "/shop")[0] == 202
+    assert "cannot build the routes" in shop.fails(release, imports, main="ItemEdge")
+
+
+@each_release
 def test_no_secret_shows(shop: Shop, release: str) -> None:
     """Not in the log, the cache or Actuator: neither when it is used, nor when it is rejected."""
     shop.publish("cart.yaml", "pool.url: db://cart:${pool.phrase}@host", "")

@@ -30,6 +30,7 @@ _WITHOUT = {
     "Members": "gateway",
     "FluxMembers": f"{_SERVLETS}|gateway",
     "Edge": _SERVLETS,
+    "ItemEdge": _SERVLETS,
     "MvcEdge": r"webflux|netty|gateway-server-\d|feign",
     "Admin": f"{_SERVLETS}|gateway",
 }

@@ -8,7 +8,9 @@ import io.ssgovern.spring.nodes.PolledItems;
 import java.io.IOException;
 import java.util.Collections;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
+import java.util.stream.Collectors;
 import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 import org.springframework.boot.context.event.ApplicationStartedEvent;
@@ -77,10 +79,10 @@ public final class ItemFollower implements SmartApplicationListener, PolledItems
         leave();
       }
     } else if (((ApplicationStartedEvent) event).getApplicationContext() == context) {
-      TextItems.publish(context, imports, Collections.emptyMap());
+      ItemRefresher refresh = new ItemRefresher(context, imports);
+      refresh.publishTexts(Collections.emptyMap());
       // Only now, so that the cache has nothing with which a start has failed.
       imports.poll.store(imports.used);
-      final ItemRefresher refresh = new ItemRefresher(context, imports);
       onRefreshed(ItemPoll.Report.APPLIED);
       ownPoll = new OwnPoll();
       ownPoll.start();
@@ -96,6 +98,14 @@ public final class ItemFollower implements SmartApplicationListener, PolledItems
     restartProcessPoll = restartPoll;
     setCarried(true);
     return imports.poll.id;
+  }
+
+  @Override
+  public synchronized List<String> unknown() {
+    return used.keySet().stream()
+        .filter(wanted -> used.get(wanted) == Item.UNKNOWN)
+        .map(ItemImport::toString)
+        .collect(Collectors.toList());
   }
 
   @Override

@@ -190,7 +190,20 @@ final class ItemRefresher {
     if (!change.keys.isEmpty()) {
       refreshBeans(change, resettable);
     }
-    TextItems.publish(context, imports, before);
+    publishTexts(before);
+  }
+
+  /** Gives the changed text items to their listeners. Throws InvalidConfigurationException. */
+  void publishTexts(Map<ItemImport, Item> before) {
+    Runnable listeners = () -> TextItems.publish(context, imports, before);
+    if (routes == null) {
+      listeners.run();
+      return;
+    }
+    String problem = routes.problemOf(listeners, beans);
+    if (!problem.isEmpty()) {
+      throw new InvalidConfigurationException(problem);
+    }
   }
 
   private void refreshBeans(EnvironmentDiff change, Predicate<BindingPoints.Prefixed> resettable) {

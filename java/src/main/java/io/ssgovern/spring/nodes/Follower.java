@@ -71,6 +71,9 @@ public final class Follower implements AutoCloseable {
   private volatile String obstacle = "no node has answered its poll yet";
   private boolean hasWarnedOfOldNode;
 
+  /** Null if the application imports none. */
+  private final PolledItems items;
+
   /** Starts to poll, at first only for the caller's own service. {@code items} may be null. */
   public Follower(
       Nodes nodes,
@@ -80,6 +83,7 @@ public final class Follower implements AutoCloseable {
       PolledItems items) {
     poll = new ProcessPoll(this, nodes, settings, items);
     lease = poll.lease;
+    this.items = items;
     features = new Features(settings, poll::restart);
     String version = caller.labels.getOrDefault("version", "");
     recorder = new Recorder(RealRuntime.INSTANCE, RealRuntime::wallUs, caller.name, version);
@@ -152,6 +156,11 @@ public final class Follower implements AutoCloseable {
    */
   public String obstacle() {
     return obstacle;
+  }
+
+  /** Names the optional items that the application runs without, although they may exist. */
+  public List<String> unknownItems() {
+    return items == null ? Collections.emptyList() : items.unknown();
   }
 
   /** Returns whether the last poll has shown that an answer of {@code getReporting} still holds. */

@@ -2,6 +2,7 @@ package io.ssgovern.spring.nodes;
 
 import io.ssgovern.spring.json.Json;
 import java.io.IOException;
+import java.util.List;
 import java.util.Map;
 
 /** The imported items, as a part of the process's poll. No method waits for a refresh. */
@@ -11,6 +12,9 @@ public interface PolledItems {
    * another namespace, group or token, and so keep their own poll.
    */
   String join(Nodes nodes, String group, Runnable restartPoll);
+
+  /** Names the items that the application runs without, because no node has answered for them. */
+  List<String> unknown();
 
   /** While the process's poll does not carry the items, they use their own. */
   void setCarried(boolean isCarried);

@@ -92,6 +92,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   private volatile long drainedNs = System.nanoTime();
   private String sentStatus;
   private boolean isDrainChecked;
+  private boolean hasWarnedOfItems;
   private Class<?> failure;
 
   /** The kind of the last obstacle that was logged. */
@@ -288,8 +289,19 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     }
   }
 
-  /** An instance that cannot follow the services that it calls would fail its requests. */
+  /**
+   * An instance that cannot follow the services that it calls would fail its requests, and one
+   * without its configuration would serve them with the wrong settings.
+   */
   private boolean mayRegister() {
+    List<String> unknownItems = follower.unknownItems();
+    if (!unknownItems.isEmpty()) {
+      if (!hasWarnedOfItems) {
+        hasWarnedOfItems = true;
+        LOG.warn("this instance registers once a node has answered for the items " + unknownItems);
+      }
+      return false;
+    }
     String obstacle = follower.obstacle();
     // The details in brackets differ from node to node.
     String kind = obstacle.replaceFirst("(?s) [(].*", "");

@@ -11,6 +11,7 @@ import io.ssgovern.spring.FakeNode;
 import io.ssgovern.spring.SsGovernAutoConfiguration;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.nodes.Follower;
 import java.io.IOException;
 import java.net.InetAddress;
 import java.net.ServerSocket;
@@ -128,6 +129,26 @@ class ItemsInPollTest {
         node.polls("items").get(0).body.text("id"), node.polls("all").get(0).body.text("id"));
     context.close();
     assertEquals("{\"last_node\":1}", Json.write(node.state));
+  }
+
+  /** Regression: after a start during an outage, it served calls with its local defaults. */
+  @ParameterizedTest
+  @CsvSource({"web.properties,1", "absent.properties,"})
+  void registrationWaitsForAnOptionalItem(String name, String title) throws InterruptedException {
+    environment.getPropertySources().stream()
+        .filter(each -> each.getSource() instanceof ImportSlot)
+        .forEach(each -> environment.getPropertySources().remove(each.getName()));
+    settings.put("spring.config.import", "optional:ssgovern:" + name);
+    ConfigDataEnvironmentPostProcessor.applyTo(environment);
+    node.failures.put("POST items", 500);
+    node.items.put("absent.properties", new CopyOnWriteArrayList<>());
+    createBeans();
+    context.getBean(Follower.class).own.awaitReady();
+    context.publishEvent(new ApplicationReadyEvent(new SpringApplication(), null, context, null));
+    assertTrue(node.requests.stream().noneMatch(each -> each.startsWith("PUT")));
+    context.publishEvent(new ApplicationStartedEvent(new SpringApplication(), null, context, null));
+    waitUntil(() -> node.requests.stream().anyMatch(each -> each.startsWith("PUT")));
+    assertEquals(title, environment.getProperty("title"));
   }
 
   @Test
