@@ -42,6 +42,14 @@ def marks_of(paths: Iterable[str]) -> Marks:
     return tuple(found)
 
 
+def trusting_context(ca: str | None) -> ssl.SSLContext:
+    """Return a client context that trusts the CAs in a file, by default those of the system."""
+    context = ssl.create_default_context(cafile=ca)
+    # Python 3.13 turns this on, and then rejects a CA that a plain `openssl req -x509` has made.
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
+    return context
+
+
 def dialling_context(ca: str | None, shown: OwnCertificate | None) -> ssl.SSLContext:
     """Return a client context that verifies the server's name and certificate.
 
@@ -51,7 +59,7 @@ def dialling_context(ca: str | None, shown: OwnCertificate | None) -> ssl.SSLCon
     if ca is not None:
         _check_pem("ca", ca, _CERTIFICATE)
     try:
-        context = ssl.create_default_context(cafile=ca)
+        context = trusting_context(ca)
     except ssl.SSLError as error:
         raise _unreadable("ca", ca or "the system's CAs", error) from None
     context.minimum_version = ssl.TLSVersion.TLSv1_2
@@ -76,6 +84,7 @@ def listening_context(
 ) -> ssl.SSLContext:
     """Return a server context. Verifying client certificates (`demand`) requires `ca`."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
+    context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_CIPHER_SERVER_PREFERENCE
     # Disable TLS session tickets. If a client closes its socket while the tickets are still unread,

@@ -10,6 +10,7 @@ from cryptography.hazmat.primitives import serialization
 from support.certificates import Papers, ca, node_certificate
 
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.transport import tls_context
 from ssgovern.transport.tls_context import (
     OwnCertificate,
     dialling_context,
@@ -123,3 +124,18 @@ def test_marks_detect_changed_files(papers: Papers) -> None:
     assert changed[1] == before[1]
     papers.cert.unlink()
     assert marks_of(paths)[0] is None
+
+
+def test_a_ca_is_trusted_alike_in_every_version_of_python(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Python 3.13's strict default rejected the CAs that a plain `openssl req -x509` makes."""
+    create = ssl.create_default_context
+
+    def strictly(**options: str) -> ssl.SSLContext:
+        context = create(**options)
+        context.verify_flags |= ssl.VERIFY_X509_STRICT
+        return context
+
+    monkeypatch.setattr(ssl, "create_default_context", strictly)
+    context = tls_context.dialling_context(None, None)
+    assert not context.verify_flags & ssl.VERIFY_X509_STRICT
+    assert (context.check_hostname, context.verify_mode) == (True, ssl.CERT_REQUIRED)

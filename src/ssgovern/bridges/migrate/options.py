@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import ssl
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any, TypeVar
@@ -12,6 +11,7 @@ import click
 
 from ssgovern.bridges.migrate.sides.http import OldRegistryHttp, parse_servers
 from ssgovern.model import check_name
+from ssgovern.transport.tls_context import trusting_context
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -106,7 +106,7 @@ def open_old(
     tls = None
     if any(each.is_tls for each in servers):
         try:
-            tls = ssl.create_default_context(cafile=old_ca)
+            tls = trusting_context(old_ca)
         except OSError as error:
             raise click.UsageError(f"--old-ca {old_ca}: {error.strerror}") from None
     return OldRegistryHttp(title, servers, timeout_s, tls), credentials

@@ -41,6 +41,7 @@ from ssgovern.model.namespaces import NamespaceNames
 from ssgovern.runtime.file_reader import FileReader
 from ssgovern.sdk.calls.retry_after import retry_after_s
 from ssgovern.sdk.telemetry.collectors import COLLECTORS
+from ssgovern.transport.tls_context import trusting_context
 
 _ANSWER_BYTES_MAX = 4 << 10
 _WAIT_HEADERS = ("retry-after", "x-ogw-ratelimit-reset")
@@ -155,7 +156,7 @@ class AlarmSender:
 
 
 def _tls(receiver: AlarmReceiver) -> ssl.SSLContext:
-    return ssl.create_default_context(cafile=receiver.ca_file or None)
+    return trusting_context(receiver.ca_file or None)
 
 
 def _describe(receiver: AlarmReceiver, error: object) -> str:
