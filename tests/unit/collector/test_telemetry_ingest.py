@@ -109,6 +109,16 @@ def json_of(one: object) -> str:
             {"rpc.service": "s.S", "rpc.method": "Get", "rpc.grpc.status_code": 14},
             ("", "a", "/s.S/Get", "", 5),
         ),
+        (SERVER, {"rpc.system.name": "grpc", "rpc.status_code": "NOT_FOUND"}, ("", "a", "", "", 4)),
+        (
+            CLIENT,
+            {
+                "server.address": "nacos://n:8848",
+                "network.peer.address": "b",
+                "network.peer.port": 8,
+            },
+            ("a", "b:8", "", "", 2),
+        ),
         (
             5,
             {"messaging.system": "kafka", "messaging.destination": "t"},

@@ -37,7 +37,7 @@ _HTTP_METHOD, _RPC_SYSTEM = (
 _METHOD = (*_HTTP_METHOD, "db.operation.name", "db.operation")
 _ROUTE = ("http.route", "url.template", "messaging.destination.name", "messaging.destination")
 _STATUS = ("http.response.status_code", "http.status_code")
-_RPC_STATUS = ("rpc.grpc.status_code", "rpc.response.status_code")
+_RPC_STATUS = ("rpc.grpc.status_code", "rpc.response.status_code", "rpc.status_code")
 _URL = ("url.full", "http.url")
 INCOMING_KEYS = (
     *(*_METHOD, *_ROUTE, *_STATUS, *_RPC_STATUS, *_RPC_SYSTEM, *_CLUSTER),
@@ -128,6 +128,9 @@ def _call_of(naming: bytes) -> SpanCall:
         return short(next((texts[key] for key in keys if texts.get(key)), ""))
 
     host, port, system, task = first(_HOST), first(_PORT), first(_DATABASE), first((_TASK,))
+    if "://" in host:
+        # A Dubbo consumer's `server.address` is the URL of its registry.
+        host, port = first(_HOST[1:]), first(_PORT[1:])
     # A broker's name has no address, because its producers and consumers know different ones.
     broker = "celery" if task else first((_BROKER,))
     cluster = first(_CLUSTER)
