@@ -215,8 +215,9 @@ def _from(
         conversion.remark(_ORIGIN)
     if not addresses:
         # As in Sentinel, a request that names no caller is none of the others.
-        callers = ["*", *(f"!{each}" for each in names)] if is_excluding else names
-        return resource.match | {"caller": callers}
+        others = ["*", *(f"!{each}" for each in names)]
+        listed_names = names if len(names) != 1 else names[0]
+        return resource.match | {"caller": others if is_excluding else listed_names}
     conversion.remark(_ADDRESSES)
     listed: Plain = {"ip": addresses}
     listed = {"any": [listed, {"caller": names}]} if names else listed
