@@ -101,8 +101,8 @@ class Shop:
         assert program.process.poll() is None, program.said()
         return program
 
-    def fails(self, release: str, imports: str, *settings: str) -> str:
-        program = self.launch(release, imports, *settings)
+    def fails(self, release: str, imports: str, *settings: str, main: str = "Configured") -> str:
+        program = self.launch(release, imports, *settings, main=main)
         assert program.process.wait(START_S) == 1, program.said()
         return program.said()
 

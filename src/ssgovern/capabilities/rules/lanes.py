@@ -32,9 +32,17 @@ class LaneLabels:
             documents = filter(None, (each.document for each in await store.read(listed)))
             self._lanes, self._read_s = rules_for(EVERY_SERVICE, documents, now_s).lanes, now_s
 
+    @property
+    def has_lanes(self) -> bool:
+        """Whether the namespace has a lane."""
+        return bool(self._lanes)
+
+    def lane_of(self, instance: Instance) -> str:
+        """Return the name of the first lane that selects an instance; empty if none does."""
+        labels = labels_of(instance)
+        return next((lane.name for lane in self._lanes if compile_labels(lane.members)(labels)), "")
+
     def labelled(self, instance: Instance) -> Instance:
         """Return an instance with the label of its lane, if it is in one."""
-        for lane in self._lanes:
-            if compile_labels(lane.members)(labels_of(instance)):
-                return replace(instance, metadata={**instance.metadata, "lane": lane.name})
-        return instance
+        lane = self.lane_of(instance)
+        return replace(instance, metadata={**instance.metadata, "lane": lane}) if lane else instance

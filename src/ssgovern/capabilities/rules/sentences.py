@@ -360,6 +360,10 @@ class _Writer:
             which = Text("the {0} {1}", "{0} {1}") if only else Text("any {0}", "任一{0}")
             place = say(which, on, only)
             text = say(Text(f"{text} on {place}", f"{place}的{text}"))
+        if when.lane == "*":
+            text += say(Text(", lanes included,", "（包括泳道）"))
+        elif when.lane:
+            text += say(Text(" in the lane {}", "（泳道 {}）"), when.lane)
         if rule.for_s:
             text += say(Text(" for {}", "并持续 {}"), self._time(rule.for_s))
         if told := self._list(rule.tell):

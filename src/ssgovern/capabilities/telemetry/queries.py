@@ -44,6 +44,12 @@ class QueryFocus(BaseModel):
     """False lets a list of services merge the callers that are also callees."""
     has_marked: bool = True
     """False counts a marked failure by its status. It does not go with `is_counting`."""
+    is_outside_lanes: bool = False
+    """Whether only the calls count that are in no lane. Counts by instance have no lane."""
+    instances: list[str] = []
+    """Only the applications' metrics of these, each written as `SERVICE INSTANCE`."""
+    other_instances: list[str] = []
+    """Likewise, the instances whose metrics are left out."""
     route_parts: list[str] = []
     """Only the routes that contain one of these texts."""
     is_counting: bool = False

@@ -11,6 +11,7 @@ Invariant: there is no reading while points may be missing for a reason on the c
 from __future__ import annotations
 
 from collections import Counter
+from collections.abc import Mapping
 from typing import Any, Protocol, TypeVar
 
 from ssgovern.capabilities.telemetry import queries
@@ -18,6 +19,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import EVERY
 from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.readings import (
     AlarmReading,
+    IntervalData,
     Subject,
     is_raised_by_ended_series,
     windows_s,
@@ -43,15 +45,35 @@ class AskCollectors(Protocol):
         """Return the merged answer. Raises SsGovernError."""
 
 
+def _lane_focus(lane: str, lanes: Mapping[Subject, str]) -> dict[str, Any]:
+    """Return the part of a query's focus that selects the instances of a condition's lane."""
+    members = [" ".join(member) for member, name in lanes.items() if lane in ("", name)]
+    if lane == EVERY:
+        return {}
+    # An empty list would select every instance.
+    return (
+        {"instances": members or [" "]}
+        if lane
+        else {"other_instances": members, "is_outside_lanes": True}
+    )
+
+
 class AppMetricReader:
-    """Reads one rule's condition for the interval that ends at `end_ms`.
+    """Reads one rule's condition for one interval.
 
     `service` is the rule's service, or `*`. `problems` collects the reasons for missing readings.
     """
 
     def __init__(
-        self, ask: AskCollectors, namespace: str, service: str, when: AlarmCondition, end_ms: int
+        self,
+        ask: AskCollectors,
+        namespace: str,
+        service: str,
+        when: AlarmCondition,
+        interval: IntervalData,
     ) -> None:
+        end_ms = interval.end_ms
+        self._lane_focus = _lane_focus(when.lane, interval.lanes)
         self._ask, self._namespace, self._when, self._end_ms = ask, namespace, when, end_ms
         self._service = "" if service == EVERY else service
         self._by = "" if when.on == "service" else when.on
@@ -175,7 +197,9 @@ class AppMetricReader:
 
     async def _calls(self, side: str) -> Counter[Subject]:
         if (key := (side, self._range_ms)) not in self._counted:
-            found = await self._query(PartsQuery, side=side, by=self._by or "service")
+            by = self._by or "service"
+            lane = "" if by == "instance" or self._when.lane == EVERY else self._when.lane
+            found = await self._query(PartsQuery, side=side, by=by, lane=lane)
             assert isinstance(found, CallParts), "the query declares this type"
             calls = {
                 (service, each.name if self._by else ""): each.calls
@@ -192,7 +216,8 @@ class AppMetricReader:
         since, until = map(str, self._range_ms)
         scope = {"namespace": self._namespace, "service": self._service}
         query = kind.model_validate({"since": since, "until": until, **scope, **fields})
-        answer = await self._ask(query.focused(is_whole=True, is_confirmed=self._is_confirmed))
+        focus = self._lane_focus | {"is_whole": True, "is_confirmed": self._is_confirmed}
+        answer = await self._ask(query.focused(**focus))
         self.problems += [AlarmSentence.MISSING_DATA(each.id) for each in answer.missing]
         self._is_complete &= not answer.missing
         return answer

@@ -23,6 +23,7 @@ from ssgovern.collector.alarms.app_metrics import AskCollectors
 from ssgovern.collector.alarms.evaluator import Measurements
 from ssgovern.collector.alarms.held_samples import HeldSamples
 from ssgovern.collector.alarms.instance_counts import InstanceCounts
+from ssgovern.collector.alarms.lane_members import LaneMembers
 from ssgovern.collector.alarms.measuring import measure
 from ssgovern.collector.alarms.watching import AlarmRules, PlacedSwitch, RuleKey
 from ssgovern.errors import NotFoundError
@@ -50,6 +51,7 @@ class RealAlarmCluster:
         self._wall_ms = wall_ms
         self._held: dict[str, HeldSamples] = {}
         self._instances: defaultdict[str, InstanceCounts] = defaultdict(InstanceCounts)
+        self._lanes: defaultdict[str, LaneMembers] = defaultdict(LaneMembers)
         self._documents: dict[ServiceKey, tuple[int, RuleDocument | None]] = {}
         """The documents of alarms and switches, each with the revision at which it was listed."""
 
@@ -84,6 +86,7 @@ class RealAlarmCluster:
             rules,
             starts_ms,
             self._held,
+            lambda name: self._lanes[name].read(self._in(name), self._wall_ms()),
         )
 
     def _in(self, namespace: str) -> Registry:

@@ -294,7 +294,7 @@ class AlarmEvaluator:
                 # Look up to the present: most events' times lag behind.
                 examined = event if has_time else None
                 known[place] = await self._cluster.changes_before(*place, now_ms, examined)
-                event.exceptions = known[place].exceptions
+                event.exceptions, event.origin = known[place].exceptions, known[place].origin
             if found := known.get(place):
                 event.recent_changes, event.lacks_changes = found.changes, found.is_incomplete
 

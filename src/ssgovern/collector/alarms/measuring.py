@@ -30,6 +30,7 @@ A = TypeVar("A", bound=TelemetryAnswer)
 CountInstances = Callable[[str, Collection[str]], Awaitable[Counter[str]]]
 CountStuck = Callable[[str], Awaitable[Mapping[str, int]]]
 ReadLinkAges = Callable[[str], Awaitable[Mapping[str, float]]]
+ReadLanes = Callable[[str], Awaitable[Mapping[Subject, str]]]
 
 Needed = Mapping[AlarmCondition, Collection[str]]
 """The conditions without their thresholds, each with the services, or `*`, that it is read for."""
@@ -53,6 +54,7 @@ async def measure(
     rules: AlarmRules,
     starts_ms: Sequence[int],
     held: dict[str, HeldSamples] | None = None,
+    lanes: ReadLanes | None = None,
 ) -> Measurements:
     """Return the data of consecutive intervals for every namespace that has rules.
 
@@ -79,7 +81,9 @@ async def measure(
                 found[starts_ms[-1]][namespace].instances = await instances(namespace, names)
             if any(each.metric == readings.LINK_AGE for each in needed):
                 found[starts_ms[-1]][namespace].link_ages_s = await link_ages(namespace)
+            members = await _lane_members(lanes, namespace, problems)
             for start_ms in starts_ms:
+                found[start_ms][namespace].lanes = members
                 measurer = _IntervalMeasurer(ask, namespace, found[start_ms][namespace])
                 await measurer.add_calls(
                     {k: e for k, e in needed.items() if k.metric in readings.OF_CALLS}
@@ -99,6 +103,17 @@ async def measure(
         except SsGovernError as error:
             problems[AlarmSentence.QUERY_FAILED(error.message)] = None
     return Measurements(found, list(limits_hit | problems), list(limits_hit))
+
+
+async def _lane_members(
+    lanes: ReadLanes | None, namespace: str, problems: dict[str, None]
+) -> Mapping[Subject, str]:
+    """Return the instances in lanes. If they are unknown, the alarms watch every instance."""
+    try:
+        return await lanes(namespace) if lanes else {}
+    except SsGovernError as error:
+        problems[AlarmSentence.QUERY_FAILED(error.message)] = None
+        return {}
 
 
 def _by_service(by_initiator: Mapping[str, int]) -> Counter[str]:
@@ -149,9 +164,9 @@ class _IntervalMeasurer:
 
     async def add_calls(self, needed: Needed) -> None:
         interval = self._interval
-        for (on, marked), some in grouped(needed, lambda each: (each.on, each.marked)).items():
+        for (on, lane, marked), some in grouped(needed, lambda e: (e.on, e.lane, e.marked)).items():
             calls = interval.calls if marked else interval.unmarked_calls
-            await self._add_windows(on, {each: needed[each] for each in some}, calls)
+            await self._add_windows(on, lane, {each: needed[each] for each in some}, calls)
         interval.is_complete = bool(needed) and not self.problems
         window_s = max((readings.windows_s(each)[-1] for each in needed), default=0)
         for name in dict.fromkeys(n for e in needed for n in readings.OF_RULES.get(e.metric, ())):
@@ -166,7 +181,9 @@ class _IntervalMeasurer:
             if not counted.counts:
                 break
 
-    async def _add_windows(self, on: str, needed: Needed, calls: readings.CallWindows) -> None:
+    async def _add_windows(
+        self, on: str, lane: str, needed: Needed, calls: readings.CallWindows
+    ) -> None:
         """Read each window once, for the services and routes that some condition needs."""
         for window_s in sorted({s for when in needed for s in (STEP_S, *readings.windows_s(when))}):
             wanted: dict[AlarmCondition, Collection[str]] = {}
@@ -175,15 +192,15 @@ class _IntervalMeasurer:
                 if window_s in (STEP_S, first_s):
                     wanted[when] = services
                 elif window_s in longer_s:
-                    wanted[when] = _with_few_calls(when, services, calls[on, first_s])
+                    wanted[when] = _with_few_calls(when, services, calls[on, lane, first_s])
             if wanted := {when: each for when, each in wanted.items() if each}:
-                calls[on, window_s] = await self._read_window(on, window_s, wanted)
-        if merged := sorted(service for service, part in calls[on, STEP_S] if part == OTHER):
+                calls[on, lane, window_s] = await self._read_window(on, lane, window_s, wanted)
+        if merged := sorted(service for service, part in calls[on, lane, STEP_S] if part == OTHER):
             named = ", ".join(merged[:_NAMED_MAX])
             self.limits_hit.append(AlarmSentence.MANY_SUBJECTS(f"{on}s", named))
 
     async def _read_window(
-        self, on: str, window_s: int, needed: Needed
+        self, on: str, lane: str, window_s: int, needed: Needed
     ) -> dict[Subject, list[CallFigures]]:
         found: dict[Subject, list[CallFigures]] = defaultdict(list)
         kind = queries.BreakdownQuery if on == "service" else PartsQuery
@@ -191,9 +208,12 @@ class _IntervalMeasurer:
             "services": _services_of(needed),
             "route_parts": _route_parts(needed),
             "has_marked": all(each.marked for each in needed),
+            "is_outside_lanes": not lane,
         }
+        # Counts by instance have no lane, so their readings select the instances.
+        lane = "" if lane == EVERY or on == "instance" else lane
         for side in ("callee", "caller"):
-            answer = await self._query(kind, 1000 * window_s, focus, by=on, side=side)
+            answer = await self._query(kind, 1000 * window_s, focus, by=on, side=side, lane=lane)
             for each in answer.groups:
                 found[each.name, ""].append(each)
             of_services = answer.of_services if isinstance(answer, CallParts) else {}
@@ -212,7 +232,7 @@ class _IntervalMeasurer:
     async def add_app_metrics(self, needed: Needed) -> None:
         interval = self._interval
         for when, service in ((k, e) for k, some in needed.items() for e in sorted(some)):
-            reader = AppMetricReader(self._ask, self._namespace, service, when, interval.end_ms)
+            reader = AppMetricReader(self._ask, self._namespace, service, when, interval)
             try:
                 interval.app_metrics.setdefault(when, {}).update(await reader.read())
             except (LimitExceededError, DeadlineExceededError) as error:
@@ -230,7 +250,8 @@ class _IntervalMeasurer:
         has_placement = False
         for when, services in needed.items():
             is_of_machines, quantity = readings.is_of_machines(when), readings.quantity_of(when)
-            has_placement |= is_of_machines and (when.on != "machine" or {*services} != {EVERY})
+            is_by_service = when.on != "machine" or {*services} != {EVERY} or bool(interval.lanes)
+            has_placement |= is_of_machines and is_by_service
             for name in quantity.names if quantity else ():
                 (of_machines if is_of_machines else of_processes)[name].update(services)
         if of_machines:
@@ -238,6 +259,7 @@ class _IntervalMeasurer:
             for each in (await self._query(queries.MachinesQuery, _PLACEMENT_MS, focus)).machines:
                 interval.machines[each.machine] = sender_of(each.samples, interval.end_ms)
                 interval.placement[each.machine] = each.services
+            await self._add_machine_lanes()
         processes: dict[Subject, list[LatestSample]] = defaultdict(list)
         window_ms = held.begin(of_processes, interval.end_ms)
         for is_for_all, names in grouped(of_processes, lambda e: EVERY in of_processes[e]).items():
@@ -246,6 +268,15 @@ class _IntervalMeasurer:
             for one in (await self._query(queries.RuntimesQuery, window_ms, focus)).runtimes:
                 processes[one.service, one.instance] += [e for e in one.samples if e.name in names]
         interval.processes = held.add(processes, interval.end_ms, is_complete=not self.problems)
+
+    async def _add_machine_lanes(self) -> None:
+        lanes, placed = self._interval.lanes, defaultdict[Subject, set[str]](set)
+        if services := sorted({service for service, _ in lanes}):
+            found = await self._query(queries.RuntimesQuery, _PLACEMENT_MS, {"services": services})
+            for process in found.runtimes:
+                lane = lanes.get((process.service, readings.instance_of(process.instance)), "")
+                placed[process.service, process.machine].add(lane)
+        self._interval.machine_lanes = placed
 
     async def _query(
         self,

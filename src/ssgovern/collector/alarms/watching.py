@@ -324,7 +324,7 @@ def remind(ledger: AlarmLedger, rules: AlarmRules) -> None:
             reminder = _announce(ledger, alarm, "firing", ())
             reminder.is_reminder, reminder.recent_changes = True, episode[0].recent_changes
             reminder.lacks_changes = episode[0].lacks_changes
-            reminder.exceptions = episode[0].exceptions
+            reminder.exceptions, reminder.origin = episode[0].exceptions, episode[0].origin
     ledger.events = [each for each in ledger.events if each.id not in earlier]
 
 

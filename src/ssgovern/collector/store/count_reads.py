@@ -209,6 +209,10 @@ def _select_names(query: queries.CallsQuery[Any], scope: QueryScope, names: Cond
     elif isinstance(query, queries.TopologyQuery) and query.layers:
         group, version = "lane", "version"
     focus = query.focus
+    if focus.is_outside_lanes and not (
+        isinstance(query, queries.EdgeQuery) and query.is_by_instance
+    ):
+        names.add("lane = ''")
     if not focus.has_callers:
         caller = "if((namespace, caller) in (select namespace, callee from call_names), '', caller)"
     if focus.is_counting:

@@ -103,6 +103,11 @@ def _conditions(scope: QueryScope, query: AppMetricsQuery) -> Conditions:
     names = Conditions()
     names.within(scope, "service")
     names.equal(service=query.service, version=query.version, instance=query.instance)
+    # The SDK names a process `INSTANCE#PID`.
+    sender = "service || ' ' || regexp_replace(instance, '#[0-9]+$', '')"
+    names.among(query.focus.instances, sender)
+    if query.focus.other_instances:
+        names.add(f"not list_contains(?, {sender})", query.focus.other_instances)
     if query.name:
         names.add("name in (?, ?)", query.name, EXPORTS)
     if query.where:

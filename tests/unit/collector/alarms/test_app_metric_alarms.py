@@ -64,6 +64,22 @@ def rules_of(service: str, when: str, wait: str = "0s") -> watching.AlarmRules:
     return watching.AlarmRules({("default", service, "a"): rule})
 
 
+@pytest.mark.parametrize(("lane", "expected"), [("", 7), (", lane: ann", 7), (", lane: '*'", 14)])
+def test_a_lane_selects_the_senders(stores: Stores, lane: str, expected: int) -> None:
+    """Two instances report a depth of 7, and one of them is in the lane."""
+    rules = rules_of("shop", f"metric: gauge, name: depth, stat: sum, below: 99{lane}")
+
+    async def ask(query: Any) -> Any:
+        return stores.ask(query)
+
+    async def lanes(namespace: str) -> Any:
+        return {("shop", "b"): "ann"}
+
+    found = asyncio.run(measure(ask, None, None, None, rules, [NOW_MS], None, lanes))
+    [readings] = found.intervals[NOW_MS]["default"].app_metrics.values()
+    assert readings["shop", ""].value == expected
+
+
 def measured(stores: Stores, rules: watching.AlarmRules, starts_ms: Any, **changes: Any) -> Any:
     """Run the queries of some intervals."""
 

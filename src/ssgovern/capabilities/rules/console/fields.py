@@ -166,6 +166,7 @@ _LAYOUTS: Mapping[str, tuple[RuleField, ...]] = {
             RuleField("below", ("when", "below")),
             RuleField("subject", ("when", "on"), "choice", "service"),
             RuleField("only", ("when", "only"), "list", "/checkout"),
+            RuleField("lane", ("when", "lane")),
             RuleField("least", ("when", "of-at-least"), example="1"),
             RuleField("over", ("when", "over"), example="1m"),
         ),

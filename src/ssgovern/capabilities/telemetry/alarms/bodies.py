@@ -123,6 +123,7 @@ class ChangeList(AlarmRecord):
 
     changes: list[RecentChange] = Field(default=[])
     exceptions: dict[str, str] = Field(default={})
+    origin: dict[str, str] = Field(default={})
     is_incomplete: bool = False
 
 

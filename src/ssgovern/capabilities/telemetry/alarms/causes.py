@@ -15,6 +15,8 @@ from ssgovern.capabilities.telemetry.search import SearchTerm
 A = TypeVar("A", bound=TelemetryAnswer)
 
 _AROUND_MS = 300_000
+_FAILING_MS = 120_000
+_NEARLY_ALL = 0.9
 _REQUESTS_MAX, _TRACES_MAX = 50, 5
 
 
@@ -67,6 +69,22 @@ async def involved_callees(
         tree = await asker.ask(queries.CallTreeQuery(**traced, route=each.name))
         callees |= ranking.callees_of(each, tree)
     return callees
+
+
+async def origin_of_errors(asker: Asker, alarm: AlarmFacts, fired_ms: int) -> dict[str, str]:
+    """Return the `instance` and the `version` with nearly all errors, unless they serve alone."""
+    scope = _around(asker, alarm, fired_ms, _FAILING_MS)
+    scope |= {"service": alarm.service, "top": 2_000}
+    origin: dict[str, str] = {}
+    for by in ("instance", "version") if alarm.on != "instance" else ():
+        groups = (await asker.ask(queries.BreakdownQuery(**scope, by=by))).groups
+        worst = max(groups, key=lambda group: group.errors, default=None)
+        if worst is not None and worst.name and len(groups) > 1 and by != alarm.on:
+            errors, calls = sum(each.errors for each in groups), sum(each.calls for each in groups)
+            # A group with nearly all calls has nearly all errors too, whatever their cause.
+            if worst.errors > _NEARLY_ALL * errors and worst.calls < _NEARLY_ALL * calls:
+                origin[by] = worst.name
+    return origin
 
 
 async def exceptions_behind(

@@ -168,6 +168,7 @@ async def changes_before(
     suspects = list(filter(is_suspect, found.changes))
     asker, alarm = _NodeAsker(service, cluster_client, wanted.at_ms), wanted.alarm
     involved, cleared, thrown = set[str](), set[str](), list[causes.CommonException]()
+    origin: dict[str, str] = {}
     fired_ms = alarm.fired_ms if alarm else wanted.at_ms
     try:
         async with asyncio.timeout(_EVIDENCE_WAIT_MS / 1000):
@@ -179,6 +180,7 @@ async def changes_before(
                 if alarm:
                     involved = await causes.involved_callees(asker, alarm, fired_ms, may_trace=True)
             if alarm and alarm.metric == "error-ratio":
+                origin = await causes.origin_of_errors(asker, alarm, fired_ms)
                 thrown = await causes.exceptions_behind(asker, alarm, fired_ms)
     except (TimeoutError, SsGovernError) as error:
         _logger.info("an alarm's message about %s lacks evidence: %r", wanted.service, error)
@@ -187,6 +189,7 @@ async def changes_before(
     return bodies.ChangeList(
         changes=list(map(_recent, [*likely, *others][: limits.ALARMS_CHANGES_MAX])),
         exceptions={each.service: each.type[:_COMMENT_CHARS_MAX] for each in thrown},
+        origin=origin,
         is_incomplete=bool(found.missing),
     )
 

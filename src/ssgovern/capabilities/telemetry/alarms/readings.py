@@ -51,7 +51,8 @@ _WINDOW_S, _QUIET_WINDOW_S = 60, 300
 
 Subject = tuple[str, str]
 """The subject of a reading: a service or `*`, and a route, version, instance, machine or ""."""
-CallWindows = dict[tuple[str, int], dict[Subject, list[CallFigures]]]
+CallWindows = dict[tuple[str, str, int], dict[Subject, list[CallFigures]]]
+"""Calls by a condition's `on` and `lane`, and by the seconds of the window."""
 Combine = Callable[[list[float]], float]
 
 
@@ -99,6 +100,10 @@ class IntervalData:
     machines: dict[str, SampleSender] = field(default_factory=dict)
     placement: dict[str, Sequence[str]] = field(default_factory=dict)
     """The services on each machine."""
+    lanes: Mapping[Subject, str] = field(default_factory=dict)
+    """The lane of each instance that is in one."""
+    machine_lanes: Mapping[Subject, Collection[str]] = field(default_factory=dict)
+    """The lanes of a service's processes on a machine, if the service has an instance in a lane."""
     instances: Mapping[str, int] | None = None
     """Available instances by service; None if the registry was not asked."""
     stuck: Mapping[str, int] | None = None
@@ -166,6 +171,16 @@ def selects(when: AlarmCondition, subject: str) -> bool:
     return _test_of(when.only)(subject)
 
 
+def instance_of(process: str) -> str:
+    """Return the instance of a process, which the SDK names `INSTANCE#PID`."""
+    return process.rpartition("#")[0] or process
+
+
+def _is_in_lane(when: AlarmCondition, interval: IntervalData, service: str, process: str) -> bool:
+    """Whether a process is in the lane that a condition watches, which by default is none."""
+    return when.lane in (EVERY, interval.lanes.get((service, instance_of(process)), ""))
+
+
 def read(when: AlarmCondition, interval: IntervalData) -> dict[Subject, AlarmReading]:
     """Return the readings of all services for one interval.
 
@@ -194,7 +209,7 @@ def _of_error_logs(when: AlarmCondition, interval: IntervalData) -> dict[Subject
         lines: dict[Subject, float] = defaultdict(float)
         for each in interval.error_logs[window_s]:
             part = {"version": each.version, "instance": each.instance}.get(when.on)
-            if part != "":
+            if part != "" and _is_in_lane(when, interval, each.service, each.instance):
                 lines[each.service, part or ""] += each.times * 60 / window_s
         return lines
 
@@ -219,10 +234,16 @@ def _over(
     since_ms = interval.end_ms - 1000 * window_s
     for name in OF_RULES.get(when.metric, ()):
         for series in interval.of_rules.get(name, ()):
+            if not _is_in_lane(when, interval, series.service, series.instance):
+                continue
             total = sum(mean for time_ms, mean, _ in series.points if time_ms >= since_ms)
             by_rules[labels_of(series.labels).get("service", "")] += total
     sides_of = interval.calls if when.marked else interval.unmarked_calls
-    measured = sides_of.get((when.on, window_s), {})
+    measured = sides_of.get((when.on, when.lane, window_s), {})
+    if when.on == "instance":
+        measured = {
+            key: each for key, each in measured.items() if _is_in_lane(when, interval, *key)
+        }
     if when.metric == "refused-ratio":
         ratios = refused_ratios(
             {service: max(e.calls for e in sides) for (service, _), sides in measured.items()},
@@ -282,12 +303,11 @@ def _of_processes(
     when: AlarmCondition, interval: IntervalData, quantity: Quantity
 ) -> dict[Subject, AlarmReading]:
     combine: Combine = fmean if when.metric in ADDS_UP else max
-    # The SDK names a process `INSTANCE#PID`. Drop the PID, so that an alarm keeps its identity when
-    # the process restarts.
+    # Drop the PID, so that an alarm keeps its identity when the process restarts.
     processes = (
-        ((service, process.rpartition("#")[0] or process), reading)
+        ((service, instance_of(process)), reading)
         for (service, process), sender in interval.processes.items()
-        if (reading := _sampled(quantity, sender))
+        if _is_in_lane(when, interval, service, process) and (reading := _sampled(quantity, sender))
     )
     instances = _combined(processes, combine)
     if when.on == "instance":
@@ -303,8 +323,19 @@ def _of_machines(
         ((service, machine), reading)
         for machine, reading in sampled.items()
         if reading is not None
-        for service in (EVERY, *interval.placement.get(machine, ()))
+        for service in _watched_on(when, interval, machine)
     ]
     if when.on == "machine":
         return dict(placed)
     return _combined((((name, ""), each) for (name, _), each in placed if name != EVERY), max)
+
+
+def _watched_on(when: AlarmCondition, interval: IntervalData, machine: str) -> list[str]:
+    """Return a machine's services and `*`. A laptop with only a lane's instances has none."""
+    placed = interval.placement.get(machine, ())
+    watched = [
+        service
+        for service in placed
+        if when.lane in (EVERY, *interval.machine_lanes.get((service, machine), [""]))
+    ]
+    return [EVERY, *watched] if watched or (not placed and when.lane in ("", EVERY)) else []

@@ -19,6 +19,7 @@ from ssgovern.sdk.rules.language.values import (
     flag,
     inside,
     pause,
+    shaped,
     share,
     text,
     whole,
@@ -99,6 +100,9 @@ METRICS_ON = {
 }
 
 
+_WITHOUT_LANES = ("instances", "stuck-transactions", "link-age")
+
+
 def fields(patterns: Read[Patterns]) -> Fields:
     """Return the fields of `when`."""
     return {
@@ -151,6 +155,15 @@ def fields(patterns: Read[Patterns]) -> Fields:
                 "要监视的接口、版本、实例或机器。留空表示全部。",
             ),
         ),
+        "lane": Field(
+            "lane",
+            shaped(r"\*|[A-Za-z0-9._-]{1,64}", "a lane's name, or * for everything"),
+            Text("Lane", "泳道"),
+            Text(
+                "A lane's name, or * for everything. Empty: only what is in no lane.",
+                "泳道的名称，或用 * 表示全部。留空表示只看不在泳道中的部分。",
+            ),
+        ),
         "marked": Field("marked", flag, Text("Count marked failures", "计入被标记的失败")),
         "name": Field("name", _metric_name, Text("Metric name", "指标名称")),
         "stat": Field("stat", choice(*_ALL_STATS), Text("Statistic", "统计值")),
@@ -177,6 +190,8 @@ def condition(**given: Any) -> AlarmCondition:
         raise RuleSyntaxError("'only' needs 'on': route, version, instance or machine", "only")
     if "marked" in given and metric != "error-ratio":
         raise RuleSyntaxError("'marked' applies only to error-ratio", "marked")
+    if "lane" in given and metric in _WITHOUT_LANES:
+        raise RuleSyntaxError(f"{metric} is not measured by lane", "lane")
     _check_own_metric(given)
     known = (*_OF_CALLS, "refused-ratio", "error-logs", "counter", "histogram")
     if "over_s" in given and metric not in known:

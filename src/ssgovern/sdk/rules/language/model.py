@@ -322,6 +322,8 @@ class AlarmCondition:
     on: Literal["service", "route", "version", "instance", "machine"] = "service"
     only: Patterns = ()
     """The routes, versions, instances or machines to watch; empty means all."""
+    lane: str = ""
+    """The lane to watch, or `*` for everything. Empty watches only what is in no lane."""
     marked: bool = True
     """Whether an error ratio includes marked failures."""
     over_s: float = 0.0

@@ -30,6 +30,10 @@ REFRESH_MS = 60_000
 _VALID_MS = 5 * REFRESH_MS
 _MARK = "[ss-govern]"
 _SHOWN_CHARS_MAX = 200
+_ORIGINS = {
+    "instance": Text("nearly all errors come from the instance {}", "几乎所有错误都来自实例 {}"),
+    "version": Text("nearly all errors come from the version {}", "几乎所有错误都来自版本 {}"),
+}
 _LACKS_CHANGES = Text(
     "some recent changes could not be looked up: run", "部分最近的变更未能查到：请运行"
 )
@@ -64,12 +68,14 @@ class MessageDraft(NamedTuple):
         return title if label == id_ else label + colon + title.removeprefix(id_ + colon)
 
     def details(self, entry: Sendable) -> list[str]:
-        """Return the lines of a notice, or an alarm's exceptions and changes."""
+        """Return the lines of a notice, or an alarm's origin, exceptions and changes."""
         language = self.receiver.language
         if isinstance(entry, QueuedNotice):
             return [Text(*each).of(language) for each in entry.lines]
         thrown = Text("commonest exception in {}: {}", "{} 中最常见的异常：{}").of(language)
-        lines = [thrown.format(*each) for each in entry.exceptions.items()]
+        origins = entry.origin.items()
+        lines = [_ORIGINS[by].of(language).format(name) for by, name in origins if by in _ORIGINS]
+        lines += [thrown.format(*each) for each in entry.exceptions.items()]
         for change in entry.recent_changes:
             span = span_text(entry.fired_ms - change.time_ms, language)
             when = Text(f"{span} earlier", f"告警前 {span}")
