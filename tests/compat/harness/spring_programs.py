@@ -32,6 +32,7 @@ _WITHOUT = {
     "Origins": "gateway",
     "FluxOrigins": f"{_SERVLETS}|gateway",
     "Edge": _SERVLETS,
+    "ItemEdge": _SERVLETS,
     "MvcEdge": r"webflux|netty|gateway-server-\d|feign",
     "Admin": f"{_SERVLETS}|gateway",
 }

@@ -6,7 +6,7 @@ from typing import Literal, NamedTuple
 
 from ssgovern.bilingual import Text
 
-Enforcement = Literal["enforced", "partly-enforced", "not-enforced", "unknown"]
+Enforcement = Literal["enforced", "partly-enforced", "not-enforced", "overridden", "unknown"]
 
 
 class ShortfallCause(NamedTuple):
@@ -66,6 +66,36 @@ CAUSES = {
     ),
     "no-callers": _idle(Text("the service has no known callers yet", "还没有调用方订阅该服务")),
     "no-gateway": _idle(Text("no gateway needs the rule yet", "还没有网关用到这条规则")),
+    "caller-is-address": ShortfallCause(
+        "not-enforced",
+        Text(
+            "`caller` is compared with a service's name, so {detail} matches no client",
+            "`caller` 比较的是服务名，因此 {detail} 不会匹配任何客户端",
+        ),
+        Text("Match addresses with `ip`", "请用 `ip` 匹配地址"),
+    ),
+    "no-matching-caller": ShortfallCause(
+        "unknown",
+        Text(
+            "no known caller has a name that fits {detail}, so the rule may match no call",
+            "没有已知调用方的名称符合 {detail}，因此这条规则可能不会匹配任何调用",
+        ),
+        Text(
+            "If that is not the name of a service, match by `headers` or `ip`",
+            "如果它不是服务名，请改用 `headers` 或 `ip` 匹配",
+        ),
+    ),
+    "overridden": ShortfallCause(
+        "overridden",
+        Text(
+            "a rollout decides which version gets these calls",
+            "这些调用发往哪个版本由灰度发布决定",
+        ),
+        Text(
+            "To steer them yourself after the rollout, change the rule's `to` or `split`",
+            "灰度发布结束后，如果要自己决定，请修改这条规则的 `to` 或 `split`",
+        ),
+    ),
     "absent-from-group": ShortfallCause(
         "unknown",
         Text("the service has no instances in this group", "该服务在这个分组中没有实例"),

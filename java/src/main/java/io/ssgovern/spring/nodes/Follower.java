@@ -70,6 +70,9 @@ public final class Follower implements AutoCloseable {
   private final List<Consumer<Target>> listeners = new CopyOnWriteArrayList<>();
   private volatile String obstacle = "no node has answered its poll yet";
 
+  /** Null if the application imports none. */
+  private final PolledItems items;
+
   /** Starts to poll, at first only for the caller's own service. {@code items} may be null. */
   public Follower(
       Nodes nodes,
@@ -80,6 +83,7 @@ public final class Follower implements AutoCloseable {
     poll = new ProcessPoll(this, nodes, settings, items);
     lease = poll.lease;
     features = new Features(poll::restart);
+    this.items = items;
     String version = caller.labels.getOrDefault("version", "");
     recorder = new Recorder(RealRuntime.INSTANCE, RealRuntime::wallUs, caller.name, version);
     this.caller = caller;
@@ -151,6 +155,11 @@ public final class Follower implements AutoCloseable {
    */
   public String obstacle() {
     return obstacle;
+  }
+
+  /** Names the optional items that the application runs without, although they may exist. */
+  public List<String> unknownItems() {
+    return items == null ? Collections.emptyList() : items.unknown();
   }
 
   /** Returns whether the last poll has shown that an answer of {@code getReporting} still holds. */

@@ -91,6 +91,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   private volatile long drainedNs = System.nanoTime();
   private String sentStatus;
   private boolean isDrainChecked;
+  private boolean hasWarnedOfItems;
   private Class<?> failure;
 
   /** The kind of the last obstacle that was logged. */
@@ -287,8 +288,19 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     }
   }
 
-  /** An instance that cannot follow the services that it calls would fail its requests. */
+  /**
+   * An instance that cannot follow the services that it calls would fail its requests, and one
+   * without its configuration would serve them with the wrong settings.
+   */
   private boolean mayRegister() {
+    List<String> unknownItems = follower.unknownItems();
+    if (!unknownItems.isEmpty()) {
+      if (!hasWarnedOfItems) {
+        hasWarnedOfItems = true;
+        LOG.warn("this instance registers once a node has answered for the items " + unknownItems);
+      }
+      return false;
+    }
     String obstacle = follower.obstacle();
     // The details in brackets differ from node to node.
     String kind = obstacle.replaceFirst("(?s) [(].*", "");
@@ -391,7 +403,8 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
       LOG.warn("cannot drain, and leaving without the callers' confirmation: " + e.getMessage());
       return false;
     }
-    drainedNs = System.nanoTime();
+    long disabledForMs = (long) drained.number("disabled_for_ms", 0);
+    drainedNs = System.nanoTime() - TimeUnit.MILLISECONDS.toNanos(disabledForMs);
     unconfirmedPorts = drained.get("unconfirmed_ports").list(Json::text);
     if (drained.flag("applied")) {
       LOG.info("drained: " + (int) drained.number("subscribers") + " callers have confirmed");
