@@ -69,7 +69,6 @@ public final class Follower implements AutoCloseable {
   private final ScheduledExecutorService timer = Daemons.timer("ssgovern-timer");
   private final List<Consumer<Target>> listeners = new CopyOnWriteArrayList<>();
   private volatile String obstacle = "no node has answered its poll yet";
-  private boolean hasWarnedOfOldNode;
 
   /** Null if the application imports none. */
   private final PolledItems items;
@@ -84,7 +83,7 @@ public final class Follower implements AutoCloseable {
     poll = new ProcessPoll(this, nodes, settings, items);
     lease = poll.lease;
     this.items = items;
-    features = new Features(settings, poll::restart);
+    features = new Features(poll::restart);
     String version = caller.labels.getOrDefault("version", "");
     recorder = new Recorder(RealRuntime.INSTANCE, RealRuntime::wallUs, caller.name, version);
     this.caller = caller;
@@ -348,12 +347,6 @@ public final class Follower implements AutoCloseable {
       }
       each.listed = service;
       cache.write(key, service);
-      if (features.isFull && !each.target.rules.isFull && !hasWarnedOfOldNode) {
-        hasWarnedOfOldNode = true;
-        LOG.error(
-            "a node is too old for ssgovern.mode=full, and sends no limits and breakers: upgrade"
-                + " it");
-      }
       String fault = String.join("; ", each.target.rules.faults);
       fault = fault.substring(0, Math.min(fault.length(), FAULT_CHARS_MAX));
       if (!fault.isEmpty() && !fault.equals(each.fault)) {
