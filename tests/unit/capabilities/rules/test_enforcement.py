@@ -458,9 +458,9 @@ def starter(name: str, *stated: str) -> Subscriber:
         (("call", "{balance: {warmup: 1m}}"), _FULL, "enforced"),
         (("route", "{fault: {delay: 1s}}"), KINDS, "not-enforced basic-mode"),
         (("route", "{mirror: {to: {version: b}}}"), _FULL, "not-enforced unsupported"),
-        (_BREAKER, (*_FULL, "beside:DiscoveryClient:orders"), "partly-enforced unguarded-client"),
+        (_BREAKER, (*_FULL, "beside:LoadBalancerClient:orders"), "partly-enforced unguarded-client"),
         (_BREAKER, (*_FULL, "beside:LoadBalancerClient:*"), "partly-enforced unguarded-client"),
-        (_BREAKER, (*_FULL, "beside:DiscoveryClient:other"), "enforced"),
+        (_BREAKER, (*_FULL, "beside:LoadBalancerClient:other"), "enforced"),
         (("route", "{to: {version: b}}"), (*_FULL, "beside:LoadBalancerClient:*"), "enforced"),
         (
             ("breaker", "{fallback: f}"),

@@ -73,7 +73,7 @@ def of_clients(
         return ProcessStatus(status.process, "no-fallback-bean", fallback)
     # The balancer applies routes and switches to the calls of any client that asks it.
     is_guarded = any(each.name != "mirror" for each in BASIC_STARTER.gaps_in(rule))
-    if bypassing and (is_guarded or "DiscoveryClient" in bypassing):
+    if bypassing and is_guarded:
         return ProcessStatus(status.process, "unguarded-client", bypassing)
     return status
 

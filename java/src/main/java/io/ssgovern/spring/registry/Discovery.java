@@ -32,17 +32,8 @@ public final class Discovery implements DiscoveryClient {
     return DEFAULT_ORDER - 1;
   }
 
-  /** An application that asks for instances most likely calls them with a client of its own. */
   @Override
   public List<ServiceInstance> getInstances(String service) {
-    List<ServiceInstance> found = available(service);
-    if (!found.isEmpty() && !service.equals(follower.caller.name)) {
-      follower.features.addBypass("DiscoveryClient", service);
-    }
-    return found;
-  }
-
-  private List<ServiceInstance> available(String service) {
     Subscription subscription = follower.follow(service);
     subscription.awaitReady();
     return subscription.now().instances.stream()
@@ -82,7 +73,7 @@ public final class Discovery implements DiscoveryClient {
     @Override
     public Flux<ServiceInstance> getInstances(String service) {
       return Flux.defer(() -> blocking.follower.follow(service).whenReady().flux())
-          .thenMany(Flux.defer(() -> Flux.fromIterable(blocking.available(service))));
+          .thenMany(Flux.defer(() -> Flux.fromIterable(blocking.getInstances(service))));
     }
 
     @Override
