@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Mapping
+from functools import partial
 from typing import Any, NoReturn, TypeVar
 
 import httpx
@@ -160,9 +161,11 @@ class FarNodes:
             case MessageType.REGISTER:
                 found = self._register(request)
             case MessageType.UPDATE:
-                found = self._change(registry.update, replies.UpdateReply, request, answer)
+                reply = partial(replies.UpdateReply, request=request, events=registry.events)
+                found = self._change(registry.update, reply, request, answer)
             case MessageType.DEREGISTER:
-                found = self._change(registry.deregister, replies.DeregisterReply, request, answer)
+                reply = partial(replies.DeregisterReply, tell_before=request.tell_before)
+                found = self._change(registry.deregister, reply, request, answer)
             case MessageType.RENEW:
                 found = registry.leases.renew(request, self._rig.now_ms)
             case MessageType.CAPABILITY:
@@ -294,7 +297,7 @@ class FarNodes:
     ) -> M:
         line = _Line()
         session, _, _ = self._rig.hello("cluster_client", Wire("cluster_client"))
-        ask(session, request, reply(line, 0, tell_before=request.tell_before))
+        ask(session, request, reply(line, 0))
         self._rig.commit()
         return answer.FromString(line.said())
 
