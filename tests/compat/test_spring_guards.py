@@ -182,7 +182,7 @@ def test_a_servlet_application_obeys(stage: Stage, release: str) -> None:
     stage.clear()
     stage.publish("flaky.breaker", _BREAKER)
     assert get(program.port, "/discovery/flaky")[0] == 200
-    stage.has_status("flaky", "partly-enforced unguarded-client")
+    stage.has_status("flaky", "enforced")
     assert " ERROR " not in program.said()
 
 

@@ -15,8 +15,6 @@ import httpx
 import pytest
 from harness.recording_balancer import RecordingBalancer, recording
 from harness.spring_programs import START_S, Program, SpringSite, needs_spring, spring_site
-from installers.spring import ARCHIVES
-from support.archives import extract
 from support.clusters import Cluster, is_whole
 from support.ports import free_port
 from support.proxies import get
@@ -189,37 +187,6 @@ def test_a_full_node_holds_back_only_a_start_without_a_cache(
         assert balancer.of("all")[-2].status == 503
         assert len(spring.instances("cart")) == 1
         assert get(program.port, "/template/stock")[0] == 200
-
-
-def test_a_node_of_0_8_0_gets_three_requests_until_its_upgrade(
-    spring: SpringSite, balancer: RecordingBalancer, tmp_path: Path
-) -> None:
-    """Before and after the upgrade, items arrive and the instance stays."""
-    extract(ARCHIVES["0.8.0"], tmp_path)
-    node = spring.site.node
-    node.kill()
-    node.data_dir, node.launcher = tmp_path / "node", ("env", f"PYTHONPATH={tmp_path}/src")
-    spring.restart_node()
-    publish(spring, "basket", "")
-    program = cart(spring, balancer.address, _IMPORT).registered()
-    until_more(balancer, "lease", 1)
-    before = len(balancer.exchanges)
-    until_more(balancer, "lease", 2)
-    assert {each.status for each in balancer.of("all")} == {404}
-    routes = {each.route for each in balancer.exchanges[before:]}
-    assert routes - {"all"} == {"default", "items", "lease"}
-    assert "1 program has it" in publish(spring, "trolley")
-    assert title_of(program) == "trolley"
-
-    node.launcher = ()
-    spring.restart_node()
-    until_at_rest(balancer)
-    before = len(balancer.exchanges)
-    assert "1 program has it" in publish(spring, "crate")
-    until_more(balancer, "all", 3)
-    assert {each.route for each in balancer.exchanges[before:]} == {"all"}
-    assert title_of(program) == "crate"
-    assert len(spring.instances("cart")) == 1
 
 
 @contextmanager

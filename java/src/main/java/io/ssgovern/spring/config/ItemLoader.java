@@ -201,8 +201,7 @@ public final class ItemLoader
         return imports.poll.send(unknown, LongPoll.WAIT);
       } catch (Nodes.RejectedException e) {
         // A revoked token must not be a way to the cache.
-        boolean isOld = e.status == 404 || e.status == 405;
-        throw isOld ? new IOException("upgrade the nodes to the starter's version", e) : e;
+        throw e;
       } catch (IOException e) {
         String refusal = refusalIn(e);
         boolean isRefused = refusal != null;

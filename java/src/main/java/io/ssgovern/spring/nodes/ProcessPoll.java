@@ -18,7 +18,7 @@ import org.apache.commons.logging.LogFactory;
 /**
  * The one open request of this process: {@code pollAll}, for its services, items and lease.
  *
- * <p>Where a node lacks that route or rejects it, this sends {@code pollServices}, and the items
+ * <p>Where the token has no right to that route, this sends {@code pollServices}, and the items
  * and the lease use their own routes.
  *
  * <p>Invariant: a request omits the state only if the directly preceding one had the same state,
@@ -33,7 +33,7 @@ final class ProcessPoll extends LongPoll {
 
   final Lease lease;
 
-  /** When to leave the old routes, while they are in use. */
+  /** When to leave the separate routes, while they are in use. */
   volatile long retryAtNs;
 
   /** The last answer's tag of the collectors and report settings; empty if it had none. */
@@ -53,7 +53,7 @@ final class ProcessPoll extends LongPoll {
 
   private Address polled;
   private volatile long lastNode;
-  private volatile boolean usesOldRoutes;
+  private volatile boolean usesOwnRoutes;
 
   ProcessPoll(Follower follower, Nodes nodes, SsGovernProperties settings, PolledItems imported) {
     super(nodes, PAUSE_MS_MAX);
@@ -68,34 +68,34 @@ final class ProcessPoll extends LongPoll {
 
   @Override
   protected void poll(Address node) throws IOException, InterruptedException {
-    // A failure or a move makes a new object, and the node may have been upgraded by then.
+    // A failure or a move makes a new object, and the token's rights may have changed by then.
     if (node != polled) {
       polled = node;
       delivered = null;
-      useOldRoutes(false);
-    } else if (usesOldRoutes && System.nanoTime() - retryAtNs >= 0) {
-      useOldRoutes(false);
+      useOwnRoutes(false);
+    } else if (usesOwnRoutes && System.nanoTime() - retryAtNs >= 0) {
+      useOwnRoutes(false);
     }
-    if (usesOldRoutes) {
+    if (usesOwnRoutes) {
       pollServices(node);
       return;
     }
     try {
       pollAll(node);
     } catch (Nodes.RejectedException e) {
-      if (e.status != 403 && e.status != 404 && e.status != 405) {
+      if (e.status != 403) {
         throw e;
       }
       LOG.debug("using separate requests for services, items and the lease: " + e.getMessage());
       retryAtNs = System.nanoTime() + RETRY_NS / 2 + ThreadLocalRandom.current().nextLong(RETRY_NS);
-      useOldRoutes(true);
+      useOwnRoutes(true);
       lease.onNotPolled();
       repeat();
     }
   }
 
-  private void useOldRoutes(boolean isNeeded) {
-    usesOldRoutes = isNeeded;
+  private void useOwnRoutes(boolean isNeeded) {
+    usesOwnRoutes = isNeeded;
     reporting = isNeeded ? "" : reporting;
     if (items != null) {
       items.setCarried(!isNeeded);
@@ -158,7 +158,7 @@ final class ProcessPoll extends LongPoll {
       LOG.warn("cannot follow services, and keeping their last instances: " + reason);
     }
     lease.onNotPolled();
-    if (items != null && !usesOldRoutes) {
+    if (items != null && !usesOwnRoutes) {
       items.onFailure(failure);
     }
     follower.onFailure(failure);
@@ -179,10 +179,10 @@ final class ProcessPoll extends LongPoll {
   void leave() {
     Map<String, Object> services = follower.state();
     try {
-      if (usesOldRoutes && services != null) {
+      if (usesOwnRoutes && services != null) {
         services.putAll(Json.object("id", id, "services", Collections.emptyList()));
         nodes.send("POST", path, services, null, Duration.ZERO);
-      } else if (!usesOldRoutes && serial.get() > 0) {
+      } else if (!usesOwnRoutes && serial.get() > 0) {
         nodes.send("POST", path + "/all", withNewSerial(Json.object()), null, Duration.ZERO);
       }
     } catch (IOException e) {

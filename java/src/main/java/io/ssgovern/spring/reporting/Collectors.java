@@ -112,12 +112,7 @@ final class Collectors {
       }
       fault = newFault;
     } catch (IOException | RuntimeException e) {
-      boolean isOld =
-          e instanceof Nodes.RejectedException && ((Nodes.RejectedException) e).status == 404;
-      problem =
-          isOld
-              ? "the node is too old to name its collectors: upgrade it"
-              : String.valueOf(e.getMessage());
+      problem = String.valueOf(e.getMessage());
     }
   }
 

@@ -226,7 +226,7 @@ class ItemsInPollTest {
 
   @Test
   void itemsJoinThePollWhenTheNodeIsUpgraded() throws InterruptedException {
-    node.failures.put("POST all", 404);
+    node.failures.put("POST all", 403);
     createBeans();
     finishStart();
     versions.add("title=2");

@@ -227,10 +227,9 @@ class PollTest extends Fixture {
     waitUntil(() -> sent(REGISTRATION).toString().contains("\"down\""));
   }
 
-  @ParameterizedTest
-  @CsvSource({"404", "403"})
-  void oldRoutesServeUntilTheNodeHasRestartedWithTheNewOne(int status) throws Exception {
-    failures.put("POST all", status);
+  @Test
+  void separateRoutesServeWhileTheJointOneIsForbidden() throws Exception {
+    failures.put("POST all", 403);
     services.put("orders", asList(1));
     start("ssgovern.port", 80, "ssgovern.ttl", "1s");
     follower().follow("orders").ready.join();
@@ -245,7 +244,7 @@ class PollTest extends Fixture {
   }
 
   @Test
-  void newRouteIsTriedAgainWithoutAnyFailure() throws InterruptedException {
+  void jointRouteIsTriedAgainWithoutAnyFailure() throws InterruptedException {
     failures.put("POST all", 403);
     start();
     failures.clear();
@@ -254,8 +253,8 @@ class PollTest extends Fixture {
   }
 
   @Test
-  void applicationLeavesAnOldNodeByItsRoute() {
-    failures.put("POST all", 404);
+  void applicationLeavesByTheRouteThatItUses() {
+    failures.put("POST all", 403);
     start();
     context.close();
     assertTrue(
