@@ -12,11 +12,9 @@ the registry's traffic rules:
     http = ssgovern.httpx.client()  # or ssgovern.aiohttp, .requests, .grpc, .Api
 """
 
-import sys
 from importlib import import_module
 from typing import TYPE_CHECKING
 
-from ssgovern.moved_modules import OldPaths
 from ssgovern.version import __version__
 
 if TYPE_CHECKING:
@@ -259,8 +257,6 @@ _MODULES = ("aiohttp", "asgi", "blocking", "celery", "grpc", "httpx", "httpx2", 
 
 `__all__` omits the submodules that need a third-party library, so that `import *` always works.
 """
-
-sys.meta_path.insert(0, OldPaths())
 
 
 def __getattr__(name: str) -> object:

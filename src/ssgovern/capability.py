@@ -9,14 +9,14 @@ from __future__ import annotations
 import pkgutil
 import re
 from collections.abc import Awaitable, Callable, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from functools import cache
 from importlib import import_module
 from importlib.metadata import EntryPoint, entry_points
 from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ssgovern.cli.components import CommandComponents
-from ssgovern.components import Component, as_component
+from ssgovern.components import Component
 from ssgovern.components import LazyModule as LazyModule
 from ssgovern.errors import ConfigError
 from ssgovern.server.components import NodeComponents, Service, Settings
@@ -66,14 +66,6 @@ class Capability(NodeComponents[Service, Settings], CommandComponents, Simulated
     """The capability's additions to the list of changes, and the versions that it hides there."""
     to_review: Component[Callable[[Registry, Target], Awaitable[list[OtherProposal]]]] = None
     """The capability's additions to what `config inbox` lists for the caller's review."""
-
-    def __post_init__(self) -> None:
-        # Those packages also name their components as `module:attribute`.
-        for each in fields(self):
-            if each.default is None and isinstance(named := getattr(self, each.name), str):
-                object.__setattr__(self, each.name, as_component(named) if named else None)
-        commands = {name: (as_component(one), text) for name, (one, text) in self.commands.items()}
-        object.__setattr__(self, "commands", commands)
 
     def __repr__(self) -> str:
         return f"<Capability {self.name or 'registry'}>"
@@ -133,10 +125,6 @@ def _check(
         raise ConfigError(
             f"{_describe(entry)}: rights {', '.join(foreign or unknown)}: its rights are listed in"
             f" `actions` and begin with {name}-"
-        )
-    if capability.run and capability.has_older_hooks:
-        raise ConfigError(
-            f"{_describe(entry)}: move `configure`, `duty`, `companion` and `serve` into its `run`"
         )
     commands = {each for other in found.values() for each in other.commands}
     if taken := sorted(commands & {*capability.commands}):

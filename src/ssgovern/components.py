@@ -6,7 +6,6 @@ Each program declares its part of `Capability` as a subclass of `Descriptor`, in
 
 from __future__ import annotations
 
-import pkgutil
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from functools import cache, partial
@@ -52,11 +51,6 @@ class Descriptor:
     """
     roles: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     """Built-in roles and the actions that each grants in all namespaces."""
-
-
-def as_component(given: Callable[[], T] | str) -> Callable[[], T]:
-    """Accept the text `module:attribute` for a component. mypy cannot check that form."""
-    return partial(pkgutil.resolve_name, given) if isinstance(given, str) else given
 
 
 def installed(_part: type[D], *, built_in: bool = False) -> Mapping[str, D]:

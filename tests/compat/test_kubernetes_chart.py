@@ -42,7 +42,7 @@ pytestmark = pytest.mark.timeout(900)
 
 INSTALL = f"helm install ss-govern {CHART} --set {IMAGE},{CHOICES}"
 UPGRADE = f"helm upgrade ss-govern {CHART} --reset-then-reuse-values"
-RELEASES = {"0.2.0": "7efdc27b", "0.3.0": "d7168382", "0.5.0": "c3fb523f"}
+RELEASES = {"0.9.0": "3969fe8b"}
 EVERYTHING = (
     "tls.existingSecret=ss-govern-tls",
     "protocols.nacos=8848,protocols.eureka=8761,protocols.consul=8500",
@@ -265,7 +265,7 @@ def test_gateways_and_collectors_spread_over_zones(plane: ControlPlane) -> None:
         assert len({ZONES[each["spec"]["nodeName"]] for each in here.pods(name).values()}) == 2
 
 
-def test_the_chart_of_0_5_upgrades_and_gains_backups(plane: ControlPlane, tmp_path: Path) -> None:
+def test_the_previous_chart_upgrades_and_gains_backups(plane: ControlPlane, tmp_path: Path) -> None:
     """Helm prints the steps that a second volume needs."""
     here = plane.namespace("old-chart")
 
@@ -273,13 +273,12 @@ def test_the_chart_of_0_5_upgrades_and_gains_backups(plane: ControlPlane, tmp_pa
         pods = here.pods("ss-govern")
         return name in pods and uid not in uids(pods) and "podIP" in pods[name]["status"]
 
-    if here.attempt(f"git archive c3fb523f deploy/helm | tar -x -C {tmp_path}").returncode:
+    if here.attempt(f"git archive 3969fe8b deploy/helm | tar -x -C {tmp_path}").returncode:
         pytest.skip("the repository's history is missing")
     here.run(f"helm install ss-govern {tmp_path}/deploy/helm/ss-govern --set {IMAGE}")
     here.roll_out(3)
     here.run(f"{UPGRADE} --set {CHOICES}")
     here.roll_out(3)
-    assert "ss-govern-start" in plane.items(f"{here.core}/configmaps")
     with_backups = f"{UPGRADE} --set backups.enabled=true"
     here.run(here.attempt(with_backups).stderr.split("leaves the pods running: ")[1])
     here.run(with_backups)
@@ -439,8 +438,6 @@ def test_a_released_manifest_upgrades_in_place(plane: ControlPlane, release: str
         return uids(claims) | uids(plane.items(f"{here.core}/services"))
 
     before = kept()
-    if release == "0.2.0":
-        here.run(documented("kubectl annotate"))
     assert here.attempt("kubectl apply -f deploy/kubernetes/").returncode
     assert uids(here.roll_out(5)) == uids(pods)
     here.run("kubectl apply -f deploy/kubernetes/trusted-network/")

@@ -1,4 +1,4 @@
-"""The steps of the upgrade guide, on a serving cluster of 0.4.1.dev0 and of 0.6.0 to 0.8.0."""
+"""The steps of the upgrade guide, on a serving cluster of the previous release."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from harness.pages import ROOT
 from harness.spring_programs import START_S, needs_spring
 from installers.spring import ARCHIVES, BUILT
 from support.admissions import unadmitted
-from support.archives import extract
+from support.archives import PREVIOUS_SOURCE, extract
 from support.callees import HttpCallee
 from support.certificates import HERE, Papers, ca, now
 from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
@@ -82,9 +82,9 @@ COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
 class System:
     """Three nodes with a collector and the Nacos port, a gateway and a program, all old."""
 
-    def __init__(self, root: Path, stack: ExitStack, release: str) -> None:
+    def __init__(self, root: Path, stack: ExitStack) -> None:
         self.root, self._stack = root, stack
-        extract(ROOT / "tests/formats" / release / "source.tar.xz", root / "old")
+        extract(PREVIOUS_SOURCE, root / "old")
         self.cluster = Cluster(root, 3)
         self.nacos = {number: nacos_port() for number in self.cluster.nodes}
         for number, node in self.cluster.nodes.items():
@@ -178,10 +178,10 @@ class System:
         return sorted(each["port"] for each in listed)
 
 
-@pytest.fixture(params=["7", "7-0.6.0"])
-def system(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[System]:
+@pytest.fixture
+def system(tmp_path: Path) -> Iterator[System]:
     with ExitStack() as stack:
-        yield System(tmp_path, stack, request.param)
+        yield System(tmp_path, stack)
 
 
 async def _upgrade_nodes(system: System, traffic: Traffic) -> None:
@@ -239,7 +239,6 @@ def test_a_serving_system_upgrades_without_a_loss(system: System) -> None:
 
     system.install("operator")
     assert worker.poll() is None
-    assert "gateway (gateway)" in system.run("sessions --json"), "0.4 had another name"
     nodes = json.loads(system.run("cluster status --json"))["nodes"]
     assert {each["version"] for each in nodes} == {ssgovern.__version__}
     assert "45s" in system.run("rules show orders.call")
@@ -292,28 +291,14 @@ class Shop:
         python = sys.executable, "-c", STOCK, str(port)
         stock = system.start(f"stock-{name}", *python, SS_GOVERN_TOKEN=self.tokens["stock"])
         wait_until(lambda: f":{port}" in system.run("get stock", codes=range(5)), seconds=START_S)
-        tls = "enable=true", "trustAll=false", f"trustCollectionChainPath=file:{self._ca}"
-        http, nacos = (
-            ",".join(f"127.0.0.1:{each}" for each in ports.values())
-            for ports in (self._http, system.nacos)
-        )
-        # The example of 0.7.0 has Nacos's client beside the starter.
-        with_nacos = (
-            *(f"-Dnacos.remote.client.rpc.tls.{each}" for each in tls),
-            f"-Dspring.cloud.nacos.server-addr={nacos}",
-            # A retry would hide a failed call. The mode `full` of 0.8.0 cannot turn retries off.
-            *("-Dssgovern.auto-setup=false", "-Dssgovern.timeouts-and-retries=false"),
-        )
+        http = ",".join(f"127.0.0.1:{each}" for each in self._http.values())
         cart = system.start(
             f"cart-{name}",
             *("java", "-XX:TieredStopAtLevel=1", f"-Duser.home={system.root / name}"),
-            *(with_nacos if self.version == "0.7.0" else ()),
             *("-jar", str(BUILT / self.version / "examples/spring/target/cart.jar")),
             *(f"--server.port={free_port()}", f"--ssgovern.server={http}"),
             f"--ssgovern.tls-ca={self._ca}",
             SS_GOVERN_TOKEN=token,
-            spas_accessKey=token,
-            spas_secretKey="unused",
         )
         system.until_said(f"cart-{name}", ": registered ")
         self.started_s.append(time.time())
@@ -380,7 +365,7 @@ async def _upgrade_nodes_with_kills(shop: Shop) -> None:
 def test_a_secured_system_upgrades_while_nodes_are_killed(tmp_path: Path, version: str) -> None:
     """No request or write is lost, and the old programs follow changes, start and drain."""
     with ExitStack() as stack:
-        system = System(tmp_path, stack, ARCHIVES[version].parent.name)
+        system = System(tmp_path, stack)
         shop = Shop(system, version)
         asyncio.run(shop.publish("before"))
         system.run("rules apply -", "{kind: entry, service: gateway, rules: [{forward: stock}]}")

@@ -179,7 +179,7 @@ def upgrade_from_the_last_release() -> None:
         kubectl rollout status statefulset ss-govern
     """)
     publish_secret_item(old)
-    assert old.run(f"{ADMIN} cluster status").count("0.7.0") >= 3
+    assert old.run(f"{ADMIN} cluster status").count("0.9.0") >= 3
     old.run(operating("ttl_ms=10000"))
     old.settle()
     old.members()

@@ -23,14 +23,13 @@ from typing import IO, Any
 
 from ssgovern.cli import main
 from ssgovern.cli.app import _commands
-from ssgovern.components import as_component
 
 EXIT_S_MAX = 120.0
 
 _FORKS = multiprocessing.get_context("forkserver")
 _FORKS.set_forkserver_preload(
     [
-        *(as_component(each)().callback.__module__ for each, _ in _commands().values()),
+        *(each().callback.__module__ for each, _ in _commands().values()),
         "uvloop",
         "ssgovern.cli.app",
         "ssgovern.server.node.process",

@@ -1,7 +1,4 @@
-"""Prints one line for each name that a program may rely on, in whichever version it imports.
-
-It uses the oldest paths of modules, which every version has.
-"""
+"""Prints one line for each name that a program may rely on, in whichever version it imports."""
 
 from __future__ import annotations
 
@@ -11,12 +8,12 @@ from importlib import import_module
 from typing import Any
 
 import click
-from ssgovern.api.http.openapi import openapi_document
-from ssgovern.api.http.operations import OPERATIONS
-from ssgovern.node.config.keys import config_keys
 
 import ssgovern
 from ssgovern.cli.app import app
+from ssgovern.server.api.http.openapi import openapi_document
+from ssgovern.server.api.http.operations import OPERATIONS
+from ssgovern.server.node.config.keys import config_keys
 
 
 def _python(path: str, value: object) -> Iterator[str]:

@@ -12,7 +12,8 @@ import os
 import sys
 import traceback
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
+from pkgutil import resolve_name
 from typing import Any, NoReturn
 
 import click
@@ -29,7 +30,7 @@ from ssgovern.cli.exits import (
 )
 from ssgovern.cli.output import print_json
 from ssgovern.cli.overview import EXAMPLES, under_headings
-from ssgovern.components import as_component, installed
+from ssgovern.components import installed
 from ssgovern.errors import ErrorCode, Retry, SsGovernError
 from ssgovern.version import __version__
 
@@ -73,13 +74,17 @@ _OPERATOR_COMMANDS = {
 
 
 @cache
-def _commands() -> Mapping[str, tuple[Callable[[], click.Command] | str, str]]:
-    """Map each command name to its component or its `module:attribute`, and its short help."""
+def _commands() -> Mapping[str, tuple[Callable[[], click.Command], str]]:
+    """Map each command name to the function that imports it, and to its short help."""
+
+    def lazily(table: Mapping[str, tuple[str, str]]) -> dict[str, tuple[Callable[[], Any], str]]:
+        return {name: (partial(resolve_name, path), text) for name, (path, text) in table.items()}
+
     provided = [each.commands for each in installed(CommandComponents).values()]
     return {
-        **_FIRST_COMMANDS,
+        **lazily(_FIRST_COMMANDS),
         **{name: each for some in provided for name, each in some.items()},
-        **_OPERATOR_COMMANDS,
+        **lazily(_OPERATOR_COMMANDS),
     }
 
 
@@ -147,7 +152,7 @@ class LazyGroup(click.Group):
         if cmd_name not in _commands():
             return None
         try:
-            command = as_component(_commands()[cmd_name][0])()
+            command = _commands()[cmd_name][0]()
         except ModuleNotFoundError as error:
             if (error.name or "").partition(".")[0] == "ssgovern":
                 raise

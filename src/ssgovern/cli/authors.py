@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.authors import token_id_of, with_note
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.registry import Registry
@@ -14,9 +13,5 @@ async def shown_authors(registry: Registry, authors: Iterable[str]) -> dict[str,
     """Return the name to print for each author."""
     ids = {each: token_id_of(each) for each in authors}
     wanted = sorted(filter(None, ids.values()))
-    try:
-        notes = await AccessAdministration(registry).notes_of(wanted) if wanted else {}
-    except PermissionDeniedError:
-        # An older node answers this question only for admins.
-        notes = {}
+    notes = await AccessAdministration(registry).notes_of(wanted) if wanted else {}
     return {each: with_note(each, notes.get(token_id, "")) for each, token_id in ids.items()}

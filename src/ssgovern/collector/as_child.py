@@ -105,7 +105,7 @@ def collector_of(config: ServerConfig, instructions: dict[str, Any]) -> Collecto
         tokens = NodeTokens(config.node.id, lambda: keys, runtime.random_bytes)
         loopback = "::1" if ":" in host else "127.0.0.1"
         server = instance_id(loopback if is_any(host) else host, port)
-        token = ChallengeResponder(tokens.answer, tokens.older)
+        token = ChallengeResponder(tokens.answer)
     # A persistent registration shows that a collector is down. A single node knows that anyway of
     # its own child, but not of further processes.
     ephemeral = not instructions.get("is_clustered", True) and "number" not in instructions

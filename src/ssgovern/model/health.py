@@ -11,7 +11,7 @@ from typing import NamedTuple, Self, TypedDict, Unpack
 from urllib.parse import urlsplit
 
 from ssgovern import limits
-from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnsupportedTypeError
+from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model.hosts import Address, is_any
 from ssgovern.model.names import check_text
 
@@ -270,14 +270,6 @@ def bounded_output(output: str) -> str:
     """Cut a check's output to `limits.CHECK_OUTPUT_BYTES_MAX`."""
     most = limits.CHECK_OUTPUT_BYTES_MAX
     return output[:most].encode(errors="replace")[:most].decode(errors="ignore")
-
-
-def why_checks_wait() -> UnsupportedTypeError:
-    """Return the error that rejects checks while some node still runs an older release."""
-    return UnsupportedTypeError(
-        "not every node of the cluster supports checks yet: upgrade all nodes, or register "
-        "without checks"
-    )
 
 
 def _invalid(message: str) -> InvalidArgumentError:

@@ -20,7 +20,6 @@ from typing import Any
 
 from ssgovern import limits
 from ssgovern.errors import LimitExceededError, OverloadedError
-from ssgovern.runtime.pickling import pickle_for_parent
 
 _PROGRAM = (
     "import sys; sys.path[:] = sys.argv[1:]; from ssgovern.runtime.worker import work; work()"
@@ -122,5 +121,5 @@ def work() -> None:
             answer = function(*args), None
         except Exception as error:  # noqa: BLE001 (it is raised where the answer is awaited)
             answer = None, error
-        answers.write(pickle_for_parent(answer))
+        answers.write(pickle.dumps(answer))
         answers.flush()

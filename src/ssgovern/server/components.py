@@ -76,17 +76,6 @@ class NodeComponents(Descriptor, Generic[Service, Settings]):
     facts: Component[Callable[[Service, NodeFacts], None]] = None
     """A function that adds the service's state to a node's facts for the health checks."""
 
-    # Aliases for packages that were written before `run` (see `node.older_hooks`).
-    configure: str = ""
-    duty: str = ""
-    companion: str = ""
-    serve: str = ""
-
-    @property
-    def has_older_hooks(self) -> bool:
-        """Whether the capability has one of the four hooks that `run` replaces."""
-        return any((self.configure, self.duty, self.companion, self.serve))
-
 
 @cache
 def with_entries(*, built_in: bool = False) -> tuple[str, ...]:

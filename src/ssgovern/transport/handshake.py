@@ -8,9 +8,6 @@ prover's role, so it cannot be replayed, reflected or used for another node.
 While the secret is being rotated, a node uses two secrets. Two nodes can connect if they have at
 least one secret in common.
 
-In the first release, the acceptor sent its proof first, in the hello response. That order is
-supported while `accepts_older` is true.
-
 The secret itself never appears in a message, a log line or a `repr`.
 """
 
@@ -30,6 +27,7 @@ from ssgovern.errors import (
     UnsupportedVersionError,
 )
 from ssgovern.model import NodeId
+from ssgovern.version import TOO_OLD
 from ssgovern.wire.frames import PROTOCOL_VERSION_MAX, PROTOCOL_VERSION_MIN
 from ssgovern.wire.pb import peer_pb2
 
@@ -65,10 +63,6 @@ class PeerIdentity:
     afterwards.
     """
     single_node_cluster_id: bytes = b""
-    accepts_older: bool = True
-    """Whether to allow the old handshake, in which the accepting node proves the secret first.
-    Rolling upgrades from the first release need it.
-    """
 
 
 class PeerHello(NamedTuple):
@@ -81,11 +75,6 @@ class PeerHello(NamedTuple):
     candidates: Candidates
     single_node_cluster_id: bytes
     directory_id: bytes
-    accepts_runs: bool = False
-    """Whether the peer can decode runs, the compact form of replicated entries (ADR 40).
-
-    Only the hello response carries this flag, so it is always false for a peer that dialled us.
-    """
 
 
 class Proven(NamedTuple):
@@ -148,12 +137,11 @@ def check_response(
     me: PeerIdentity,
     request: peer_pb2.PeerHelloRequest,
     response: peer_pb2.PeerHelloResponse,
-) -> tuple[PeerHello, Proven | None]:
-    """Validate a hello response; return the peer's identity and the secret it proved to know.
+) -> PeerHello:
+    """Validate a hello response, and return the identity that the peer claims.
 
-    The secret is None if the peer has yet to prove that it knows one. In that case, send it the
-    result of `dialler_proof`, and pass its reply to `check_acceptor_proof`. Raises PeerRefusedError
-    if the peer is rejected, and RemoteProtocolError if the response is malformed.
+    Then send it the result of `dialler_proof`, and pass its reply to `check_acceptor_proof`. Raises
+    PeerRefusedError if the peer is rejected, and RemoteProtocolError if the response is malformed.
     """
     if len(response.nonce) != NONCE_BYTES:
         raise RemoteProtocolError(f"a challenge of {len(response.nonce)} bytes")
@@ -165,32 +153,21 @@ def check_response(
         _candidates_from_wire(response.candidates),
         response.single_node_cluster_id,
         response.directory_id,
-        response.accepts_runs,
     )
     _check_shape(peer)
     if not PROTOCOL_VERSION_MIN <= response.version <= PROTOCOL_VERSION_MAX:
         raise RemoteProtocolError(f"the answer chose protocol version {response.version}")
-    proven = None
-    if response.proof:
-        proven = _check_proofs(
-            me, challenge_of(request, response), _ACCEPTOR, [response.proof], peer.node_id
-        )
+    if not response.accepts_runs:
+        raise _too_old(peer)
     _check_not_me(me, peer)
     _check_target(request.target_id, peer.node_id)
     _check_belongs(me, peer)
-    return peer, proven
+    return peer
 
 
-def dialler_proof(
-    me: PeerIdentity, challenge: Challenge, proven: Proven | None
-) -> peer_pb2.PeerProofRequest:
-    """Build the request in which the dialler proves that it knows the cluster secret.
-
-    If the peer has already proven a secret (`proven`), only that secret is used. Otherwise the
-    request holds one proof for each accepted secret.
-    """
-    known = me.secrets if proven is None else (proven.secret,)
-    proofs = [challenge.proof(_DIALLER, secret) for secret in known] or [b""]
+def dialler_proof(me: PeerIdentity, challenge: Challenge) -> peer_pb2.PeerProofRequest:
+    """Build the request in which the dialler proves each cluster secret that it accepts."""
+    proofs = [challenge.proof(_DIALLER, secret) for secret in me.secrets] or [b""]
     return peer_pb2.PeerProofRequest(proof=proofs[0], others=proofs[1:])
 
 
@@ -209,9 +186,8 @@ def answer_hello(
 ) -> tuple[PeerHello, peer_pb2.PeerHelloResponse]:
     """Validate a hello; return the identity that the dialler claims, and the response to send.
 
-    If the dialler uses the old handshake (`proves_first` is unset), the response includes our proof
-    of the oldest secret. Raises PeerRefusedError or UnsupportedVersionError if the peer is
-    rejected, and RemoteProtocolError if the hello is malformed.
+    Raises PeerRefusedError or UnsupportedVersionError if the peer is rejected, and
+    RemoteProtocolError if the hello is malformed.
     """
     if len(request.nonce) != NONCE_BYTES:
         raise RemoteProtocolError(f"a challenge of {len(request.nonce)} bytes")
@@ -239,10 +215,8 @@ def answer_hello(
     _check_not_me(me, peer)
     _check_target(request.target_id, me.node_id)
     _check_belongs(me, peer)
-    if not (request.proves_first or me.accepts_older):
-        raise PeerRefusedError(
-            f"node {peer.node_id} runs an older version than this cluster accepts: upgrade it"
-        )
+    if not request.proves_first:
+        raise _too_old(peer)
     response = peer_pb2.PeerHelloResponse(
         version=version,
         node_id=me.node_id,
@@ -255,8 +229,6 @@ def answer_hello(
         directory_id=me.directory_id,
         accepts_runs=True,
     )
-    if me.secrets and not request.proves_first:
-        response.proof = challenge_of(request, response).proof(_ACCEPTOR, me.secrets[0])
     return peer, response
 
 
@@ -293,6 +265,10 @@ def _check_proofs(
         reason = f"node {node_id} has another cluster secret than node {me.node_id}"
     message = f"{reason}: set the same cluster.secret on every node"
     raise PeerRefusedError(message, cause=Cause.SECRET)
+
+
+def _too_old(peer: PeerHello) -> PeerRefusedError:
+    return PeerRefusedError(f"node {peer.node_id} {TOO_OLD}")
 
 
 def _check_belongs(me: PeerIdentity, peer: PeerHello) -> None:

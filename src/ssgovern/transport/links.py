@@ -188,11 +188,6 @@ class PeerLinks:
         link = self._links.get(node)
         return link.hello if link is not None and link.open_channel is not None else None
 
-    def accepts_runs(self, node: NodeId) -> bool:
-        """Whether the link is open and the peer can decode runs of log entries (ADR 40)."""
-        hello = self.hello(node)
-        return hello is not None and hello.accepts_runs
-
     def is_refused(self, node: NodeId) -> bool:
         """Whether the last dial ended in "connection refused", so the node is dead, not slow.
 
@@ -405,21 +400,19 @@ class PeerLinks:
             response = decode(peer_pb2.PeerHelloResponse, body)
         except InvalidArgumentError as error:
             raise RemoteProtocolError(f"{channel.peer}: {error.message}") from None
-        hello, proven = handshake.check_response(self._me, request, response)
+        hello = handshake.check_response(self._me, request, response)
         self._check(hello)
         challenge = handshake.challenge_of(request, response)
-        proof = encode(handshake.dialler_proof(self._me, challenge, proven))
+        proof = encode(handshake.dialler_proof(self._me, challenge))
         try:
             body = await channel.send_request(MessageType.PEER_PROOF, proof, deadline)
         except DeadlineExceededError:
             raise UnavailableError(f"{channel.peer} does not answer the proof") from None
-        if proven is None:
-            try:
-                answer = decode(peer_pb2.PeerProofResponse, body)
-            except InvalidArgumentError as error:
-                raise RemoteProtocolError(f"{channel.peer}: {error.message}") from None
-            proven = handshake.check_acceptor_proof(self._me, challenge, answer, hello.node_id)
-        return hello, proven
+        try:
+            answer = decode(peer_pb2.PeerProofResponse, body)
+        except InvalidArgumentError as error:
+            raise RemoteProtocolError(f"{channel.peer}: {error.message}") from None
+        return hello, handshake.check_acceptor_proof(self._me, challenge, answer, hello.node_id)
 
     async def _ping(self, link: _Link, channel: Channel) -> None:
         """Ping until the link fails, then raise the reason.

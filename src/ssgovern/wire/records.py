@@ -24,24 +24,14 @@ APPLY_VERSION_WITH_CHECKS = 2
 Checks are ignored in entries of an older version. The nodes that wrote such entries saw the checks
 as unknown protobuf fields, and so never validated them.
 """
-APPLY_VERSION_WITH_PURGES = 3
-"""The first apply version in which old versions of configuration items can be purged."""
 APPLY_VERSION_WITH_MARKS = 4
 """The first apply version that honours `InstanceChange.mark_kept_ms`."""
 APPLY_VERSION_WITH_LARGE_INSTANCES = 4
 """The first apply version in which an update may exceed 64 metadata pairs or 16 KiB."""
-APPLY_VERSION_WITH_SIGNS = 5
-"""From this version on, every node that may drive a rollout knows its signs and `kept_out`."""
-APPLY_VERSION_WITH_STEP_RESULTS = 5
-"""The first apply version in which the entries of transactions may have `Entry.version` 1."""
 APPLY_VERSION_WITH_OWNERLESS_MARKS = 6
 """The first apply version in which an instance without an owner can have overrides."""
-APPLY_VERSION_WITH_RESOURCE_SIGNALS = 8
-"""From this version on, every node can read a rollout that ignores a signal such as `memory`."""
 APPLY_VERSION_WITH_LASTING_OVERRIDES = 8
 """The first apply version in which overrides outlast the removal of an instance that may return."""
-APPLY_VERSION_WITH_CLOSED_PROPOSALS = 9
-"""The first apply version whose entries may have `ConfigEntry.closed_kept`."""
 APPLY_VERSION_WITH_ENDED_LOGINS = 10
 """The first apply version in which the cluster records the end of a login."""
 APPLY_VERSION_WITH_SEALED_HISTORY = 10

@@ -11,10 +11,7 @@ from harness.pages import INSTALLED
 
 ROOT, BUILT = Path(__file__).parents[3], INSTALLED / "spring"
 JAVA_8 = INSTALLED / "java8/bin/java"
-ARCHIVES = {
-    "0.7.0": ROOT / "tests/formats/8/source.tar.xz",
-    "0.8.0": ROOT / "tests/formats/9-0.8.0/source.tar.xz",
-}
+ARCHIVES = {"0.9.0": ROOT / "tests/formats/10-0.9.0/source.tar.xz"}
 RELEASES = {
     "boot2": "boot=2.7.18 cloud=2021.0.9 gateway=spring-cloud-starter-gateway without=Rest"
     " alibaba=2021.0.6.1 sentinel=1.8.6 nacos=2.2.0 admin=2.7.16",

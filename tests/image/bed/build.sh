@@ -2,7 +2,7 @@
 # Downloads and builds what the test bed needs, into .compat/image/. Only this script uses the
 # machine's network, for packages. It installs nothing on the machine, and pulls no image.
 . "$(dirname "$0")/common.sh"
-RELEASE=0.7.0 RELEASE_COMMIT=22724d8e4
+RELEASE=0.9.0 RELEASE_COMMIT=3969fe8bf
 APPLICATIONS=$ROOT/tests/image/applications
 mkdir -p "$CACHE/done" "$LOGS"
 cd "$CACHE"

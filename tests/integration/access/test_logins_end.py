@@ -16,13 +16,12 @@ import threading
 from base64 import b64encode
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
-from pathlib import Path
 
 import grpc
 import httpx
 import pytest
 from kazoo.client import KazooClient
-from support.archives import extract
+from support.archives import PREVIOUS_SOURCE, extract
 from support.forked import run_forked
 from support.guarded_clusters import Guarded, init
 from support.nacos_clients import nacos_port, payload
@@ -417,7 +416,7 @@ def upgrade(site, number):
 @pytest.mark.parametrize(("old", "new"), [(1, 2), (2, 1)])
 def test_logins_through_an_upgrade(tmp_path, old, new):
     """Tickets work at nodes of both versions and after the upgrade, until an event ends them."""
-    extract(Path(__file__).parents[2] / "formats/9-0.8.0/source.tar.xz", tmp_path)
+    extract(PREVIOUS_SOURCE, tmp_path)
     with httpx.Client(trust_env=False, timeout=60) as web, ExitStack() as stack:
         site = Site(tmp_path, web)
         site.console = new

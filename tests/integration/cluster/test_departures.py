@@ -9,7 +9,7 @@ from pathlib import Path
 
 import httpx
 import pytest
-from support.archives import extract
+from support.archives import PREVIOUS_SOURCE, extract
 from support.clusters import Cluster, is_whole, until_status
 from support.forked import run_forked
 from support.ports import free_port
@@ -80,7 +80,7 @@ def test_the_collector_of_a_node_that_has_left_is_removed_for_good(cluster: Clus
 
 def test_a_node_that_is_too_old_is_named_with_the_remedy(cluster: Cluster, tmp_path: Path) -> None:
     """`cluster status`, `doctor` and the console give the reason, until the node is upgraded."""
-    extract(Path(__file__).parents[2] / "formats/9-0.8.0/source.tar.xz", tmp_path)
+    extract(PREVIOUS_SOURCE, tmp_path)
     http_port = free_port()
     cluster.nodes[1].arguments += ("--http-port", str(http_port))
     cluster.start()

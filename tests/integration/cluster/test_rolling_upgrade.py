@@ -1,4 +1,4 @@
-"""Rolling upgrades from earlier releases, under load."""
+"""A rolling upgrade from the previous release, under load."""
 
 from __future__ import annotations
 
@@ -10,66 +10,21 @@ import sys
 from pathlib import Path
 
 import pytest
-from support.archives import extract
+from support.archives import PREVIOUS_SOURCE, extract
 from support.clusters import Cluster, Load, has_rejoined, is_whole, until_status
 from support.forked import run_forked
 from support.waiting import until
 
 import ssgovern
-from ssgovern.errors import UnsupportedTypeError
 from ssgovern.runtime.tasks import cancelled
 
-FORMATS = Path(__file__).resolve().parents[2] / "formats"
 RULE = b"{kind: call, service: veteran, rules: [{timeout: 1234ms}]}"
-CHECKS = [ssgovern.HealthCheck.ttl(60)]
-
-
-@pytest.mark.timeout(240)
-def test_a_cluster_upgrades_from_the_first_release(tmp_path: Path) -> None:
-    """An upgrade loses no write or call; new features are rejected until all nodes are new."""
-    extract(FORMATS / "1" / "source.tar.xz", tmp_path / "first")
-    cluster = Cluster(tmp_path, 3)
-    for node in cluster.nodes.values():
-        # The first release rejects the settings with which all tests keep telemetry off.
-        node.launcher = (
-            "env",
-            *("-u", "SS_GOVERN_TELEMETRY_START", "-u", "SS_GOVERN_REPORT"),
-            f"PYTHONPATH={tmp_path / 'first' / 'src'}",
-        )
-
-    async def program() -> None:
-        load = Load()
-        async with cluster.connect() as registry:
-            status = await until_status(registry, is_whole(3))
-            async with load.on(registry):
-                for node_id, node in cluster.nodes.items():
-                    with pytest.raises(UnsupportedTypeError):
-                        await registry.configuration.publish("orders.json", "0")
-                    with pytest.raises(UnsupportedTypeError, match="supports checks"):
-                        await registry.register("checked", port=1, checks=CHECKS)
-                    # In a thread, so that the load and its heartbeats go on while the node stops.
-                    assert await asyncio.to_thread(node.kill, signal.SIGTERM) == 0
-                    await load.more(100)
-                    node.launcher = ()
-                    node.start()
-                    status = await until_status(registry, has_rejoined(node_id, status))
-                await publish(registry)
-                checked = await registry.register("checked", port=1, checks=CHECKS)
-                assert (await checked.report_check()).healthy
-                await load.more(100)
-        print(f"{load.acknowledged} writes, longest gap {load.longest_gap_s:.2f} s")
-
-    cluster.start()
-    try:
-        asyncio.run(program())
-    finally:
-        cluster.kill()
 
 
 @pytest.mark.timeout(300)
-def test_a_cluster_upgrades_from_the_release_with_telemetry(tmp_path: Path) -> None:
-    """From 7efdc27b no instance, version or rule is lost, and its client stays registered."""
-    extract(FORMATS / "3" / "source.tar.xz", tmp_path / "old")
+def test_a_cluster_upgrades_from_the_previous_release(tmp_path: Path) -> None:
+    """No instance, version or rule is lost, and an old client stays registered."""
+    extract(PREVIOUS_SOURCE, tmp_path / "old")
     old = {"PYTHONPATH": str(tmp_path / "old" / "src"), "SS_GOVERN_TIMEOUT": "60"}
     cluster = Cluster(tmp_path, 3)
     for node in cluster.nodes.values():
@@ -88,8 +43,6 @@ def test_a_cluster_upgrades_from_the_release_with_telemetry(tmp_path: Path) -> N
     async def upgrade(registry: ssgovern.Registry, load: Load) -> None:
         status = await until_status(registry, is_whole(3))
         for node_id, node in cluster.nodes.items():
-            with pytest.raises(UnsupportedTypeError):
-                await registry.saga("early", [("stock", {})], wait=0)
             assert await asyncio.to_thread(node.kill, signal.SIGTERM) == 0
             await load.more(100)
             node.launcher = ()
@@ -122,17 +75,3 @@ def test_a_cluster_upgrades_from_the_release_with_telemetry(tmp_path: Path) -> N
         finally:
             client.kill()
             cluster.kill()
-
-
-async def publish(registry: ssgovern.Registry) -> None:
-    """Publish as soon as the cluster has noticed that all its nodes are new."""
-    async with asyncio.timeout(30.0):
-        while True:
-            try:
-                version = await registry.configuration.publish("orders.json", "1")
-            except UnsupportedTypeError:
-                await asyncio.sleep(0.1)
-            else:
-                break
-    assert version.version == 1
-    assert (await registry.config("orders.json", int)).value == 1

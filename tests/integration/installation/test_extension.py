@@ -18,7 +18,6 @@ from support.processes import NodeProcess
 from support.waiting import wait_until
 
 EXAMPLE = Path(__file__).parents[3] / "examples" / "notes"
-OLDER = Path(__file__).parents[2] / "older_packages"
 
 FOLLOWING = """
 import asyncio, sys
@@ -79,11 +78,8 @@ def command(installed: str, *arguments: str, code: int = 0) -> str:
 
 
 @pytest.mark.timeout(400)
-@pytest.mark.parametrize("is_older", [False, True])
-def test_a_package_brings_a_capability(installed: str, tmp_path: Path, is_older: bool) -> None:
+def test_a_package_brings_a_capability(installed: str, tmp_path: Path) -> None:
     """A package adds a command, SDK calls and HTTP routes, and its data survives a kill."""
-    if is_older:
-        installed = install(OLDER / "notes", tmp_path / "site")
     http = free_port()
     node = NodeProcess(tmp_path / "node", "--http-port", str(http))
     node.launcher = ("env", f"PYTHONPATH={installed}")
@@ -115,31 +111,6 @@ def test_a_package_brings_a_capability(installed: str, tmp_path: Path, is_older:
         assert "call ann first" in command(installed, "note", "orders", *server)
     finally:
         node.kill()
-
-
-def test_the_four_older_hooks_run_at_their_times(tmp_path: Path) -> None:
-    """`configure`, `duty`, `serve` and `companion` get their arguments, in their old order."""
-    http, port = free_port(), free_port()
-    node = NodeProcess(tmp_path / "node", "--http-port", str(http), "--hooks-port", str(port))
-    node.launcher = ("env", f"PYTHONPATH={install(OLDER / 'hooks', tmp_path / 'site')}")
-
-    def read(port: int, path: str) -> str:
-        with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=30) as answer:
-            return answer.read().decode()
-
-    node.start()
-    try:
-        wait_until(lambda: any("companion" in each.read_text() for each in tmp_path.rglob("calls")))
-        assert read(port, "/nodes") == "[1]"
-        assert "hooks_calls 4.0" in read(http, "/metrics")
-        assert "Older hooks" in read(http, "/")
-        assert node.kill(signal.SIGTERM) == 0
-    finally:
-        node.kill()
-    [calls] = tmp_path.rglob("calls")
-    assert calls.read_text().splitlines() == [
-        *("configure", "duty", "serve", "companion", "companion ends", "serve ends", "duty ends")
-    ]
 
 
 @pytest.mark.timeout(400)

@@ -1,4 +1,4 @@
-"""A rollout that nodes of 0.8.0 have begun goes on while they are upgraded one by one."""
+"""A rollout that the previous release has begun goes on while the nodes are upgraded."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from typing import Any
 
 import httpx
 import pytest
-from support.archives import extract
+from support.archives import PREVIOUS_SOURCE, extract
 from support.clusters import Cluster, has_rejoined, is_whole, until_status
 from support.ports import free_port
 from support.telemetry import CollectorProcess
@@ -35,10 +35,10 @@ OLD, NEW, WAIT_S = 1, 2, 300.0
 
 
 class Upgrade:
-    """Three nodes of 0.8.0, a collector, a service and its caller."""
+    """Three nodes of the previous release, a collector, a service and its caller."""
 
     def __init__(self, stack: ExitStack, folder: Path) -> None:
-        extract(Path(__file__).parents[2] / "formats/9-0.8.0/source.tar.xz", folder)
+        extract(PREVIOUS_SOURCE, folder)
         self.cluster, self._stack, self._folder = Cluster(folder, 3), stack, folder
         self._released = "env", f"PYTHONPATH={folder / 'src'}"
         self._ports = {number: free_port() for number in self.cluster.nodes}

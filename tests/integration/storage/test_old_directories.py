@@ -22,6 +22,7 @@ from support.waiting import wait_until
 import ssgovern
 from ssgovern import CheckState
 from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.core.controller.state import FORMAT_VERSION_MIN
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.wire.pb import transactions_pb2 as pb
 
@@ -173,6 +174,23 @@ def test_a_cluster_opens_what_an_older_version_wrote(version: str, tmp_path: Pat
         addresses = cluster.addresses
         asyncio.run(check_content(ssgovern.connect(addresses, timeout=60.0), version))
         check_other_protocols(ports, version)
+    finally:
+        cluster.kill()
+
+
+def test_a_stopped_cluster_upgrades_although_a_node_stays_away(tmp_path: Path) -> None:
+    """It moves to the format that every node must know, because the absent one cannot object."""
+    unpack("3", "three", tmp_path)
+    cluster = Cluster(
+        tmp_path, 3, place=lambda number, data: NodeProcess(data, port=PORTS[number - 1])
+    )
+    present = cluster.nodes[1], cluster.nodes[2]
+    try:
+        for node in present:
+            node.start()
+        moved = f"understands format {FORMAT_VERSION_MIN}"
+        wait_until(lambda: any(moved in node.said() for node in present), present[0].said)
+        asyncio.run(check_content(ssgovern.connect(cluster.addresses, timeout=60.0), "3"))
     finally:
         cluster.kill()
 

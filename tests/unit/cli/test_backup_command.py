@@ -26,7 +26,7 @@ from ssgovern.errors import (
 from ssgovern.model import LogPosition
 from ssgovern.sdk.client.values import ShardPiece
 from ssgovern.sim.world.disk import DiskImage, SimDisk
-from ssgovern.wire.pb import access_pb2, native_pb2
+from ssgovern.wire.pb import native_pb2
 
 if TYPE_CHECKING:
     from ssgovern.sdk.client.registry import Registry
@@ -97,15 +97,12 @@ def test_backups_of_two_clusters_go_into_one_directory_at_once(tmp_path: Path) -
 class Node(FakeRegistry):
     """A standalone node, as seen by a client that may read everything but is not an admin."""
 
-    def __init__(self, *, knows_backups: bool = True) -> None:
+    def __init__(self) -> None:
         super().__init__()
         self._session = self
-        self._knows_backups = knows_backups
 
     async def call(self, *_: object, **__: object) -> native_pb2.AccessResponse:
-        if self._knows_backups:
-            raise PermissionDeniedError("the right to admin is missing")
-        return native_pb2.AccessResponse(state=access_pb2.AccessChanged(removed_users=["x"]))
+        raise PermissionDeniedError("the right to admin is missing")
 
     async def status(self) -> SimpleNamespace:
         return SimpleNamespace(cluster_id=b"c" * 16)
@@ -114,12 +111,9 @@ class Node(FakeRegistry):
         raise InvalidArgumentError("it stands alone")
 
 
-@pytest.mark.parametrize(
-    ("node", "why"),
-    [(Node(), "right to administer"), (Node(knows_backups=False), "older version")],
-)
-def test_a_backup_without_users_says_so_and_why(node: Node, why: str) -> None:
+def test_a_backup_without_users_says_so_and_why() -> None:
     """A non-admin's backup contains the instances and reports why users were omitted."""
+    node, why = Node(), "right to administer"
 
     async def take() -> Manifest:
         writer = BackupWriter(SimDisk(DiskImage(), no_step), "b.ssgb", b"0123456789abcdef")

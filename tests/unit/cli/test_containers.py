@@ -342,11 +342,9 @@ def test_the_upgrade_of_0_9_applies_no_manifest() -> None:
 
 
 def test_the_chart_has_the_package_s_version() -> None:
-    """`make manifests` was run for this version, and since the start script last changed."""
+    """`make manifests` was run for this version."""
     chart = ROOT / "deploy/helm/ss-govern"
     assert yaml.safe_load((chart / "Chart.yaml").read_text())["appVersion"] == ssgovern.__version__
-    script = manifests()["ConfigMap", "ss-govern-start"]["data"]["start.sh"]
-    assert script == (chart / "files/start.sh").read_text()
 
 
 def test_the_steps_for_kubernetes_create_the_namespace(

@@ -61,11 +61,3 @@ def test_an_unreachable_node_is_named() -> None:
     for accepts in (("a", "?"), ("ab", "a", "?"), ("ab", "ab", "?")):
         text = "\n".join(next_step(nodes_of(*accepts)).lines)
         assert f"No answer from node {len(accepts)}: do the same there before it starts" in text
-
-
-def test_nodes_of_the_first_version_come_first() -> None:
-    """First-version nodes must be upgraded first, because they cannot read two secrets."""
-    nodes = [node._replace(accepts_older=True) for node in nodes_of("a", "a")]
-    step = next_step(nodes)
-    assert step.word == "upgrade"
-    assert "--file new.secret" not in "\n".join(step.lines)

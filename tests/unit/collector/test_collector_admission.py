@@ -73,20 +73,3 @@ def test_query_keys_expire_and_allow_for_other_clocks() -> None:
     assert keys[100][0] in keys[110]
     assert keys[110][0] in keys[100]
     assert set(keys[100]).isdisjoint(keys[130])
-
-
-def test_the_signatures_of_older_nodes_work_only_during_an_upgrade() -> None:
-    """Beside 0.6.0, a node issues and accepts what that release signs."""
-    node = AdmittingNode()
-    node.set_token()
-    [proof], [key] = map(node.service._sign, (f"collector {('c', HOST, PORT)!r}", "query"))
-    node.apply_version = 6
-    during = node.admit()
-    assert node.accepts(proof)
-    assert proof in during.proof.split(",")
-    assert during.query_keys[0] == key
-    node.apply_version = APPLY_VERSION
-    assert not node.accepts(proof)
-    assert key not in node.admit().query_keys
-    assert node.accepts(during.proof)
-    assert node.admit().query_keys[0] in during.query_keys

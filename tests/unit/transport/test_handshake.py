@@ -29,21 +29,16 @@ def shake(
     dialler: PeerIdentity,
     acceptor: PeerIdentity,
     target: int | None = None,
-    *,
-    older: bool = False,
 ) -> tuple[PeerHello, PeerHello]:
-    """Run a handshake and return both hellos; `older` uses the first version's order."""
+    """Run a handshake and return both hellos."""
     target = acceptor.node_id if target is None else target
     request = handshake.hello_request(dialler, target, NONCE_1)
-    request.proves_first = not older
     heard, response = handshake.answer_hello(acceptor, request, NONCE_2)
-    said, proven = handshake.check_response(dialler, request, response)
-    assert (proven is not None) == bool(older and acceptor.secrets)
+    said = handshake.check_response(dialler, request, response)
     challenge = handshake.challenge_of(request, response)
-    proof = handshake.dialler_proof(dialler, challenge, proven)
+    proof = handshake.dialler_proof(dialler, challenge)
     shown, answer = handshake.answer_proof(acceptor, challenge, proof, heard.node_id)
-    if proven is None:
-        proven = handshake.check_acceptor_proof(dialler, challenge, answer, said.node_id)
+    proven = handshake.check_acceptor_proof(dialler, challenge, answer, said.node_id)
     assert shown == proven
     assert shown.holds(dialler)
     assert shown.holds(acceptor)
@@ -55,7 +50,7 @@ def test_both_sides_receive_the_others_hello() -> None:
     one = identity_of(1, cluster_id=A, candidates=THREE)
     two = replace(identity_of(2, candidates=THREE, boot_id=b"again"), single_node_cluster_id=B)
     said, heard = shake(one, two)
-    assert said == PeerHello(NodeId(2), "node-2", b"again", b"", THREE, B, b"directory-2", True)
+    assert said == PeerHello(NodeId(2), "node-2", b"again", b"", THREE, B, b"directory-2")
     assert heard == PeerHello(NodeId(1), "node-1", b"boot", A, THREE, b"", b"directory-1")
 
 
@@ -79,9 +74,8 @@ def test_nodes_of_one_cluster_are_let_in(one: PeerIdentity, two: PeerIdentity) -
     """Compatible nodes connect in both directions, with or without a target id."""
     for dialler, acceptor in ((one, two), (two, one)):
         for target in (acceptor.node_id, 0):
-            for older in (False, True):
-                said, heard = shake(dialler, acceptor, target, older=older)
-                assert (said.node_id, heard.node_id) == (acceptor.node_id, dialler.node_id)
+            said, heard = shake(dialler, acceptor, target)
+            assert (said.node_id, heard.node_id) == (acceptor.node_id, dialler.node_id)
 
 
 REFUSED = {
@@ -190,10 +184,10 @@ def test_a_proof_is_good_once_in_one_direction_for_two_nodes() -> None:
         dialler: PeerIdentity = one,
     ) -> bytes:
         challenge = handshake.challenge_of(request, response)
-        return handshake.dialler_proof(dialler, challenge, None).proof
+        return handshake.dialler_proof(dialler, challenge).proof
 
     challenge = handshake.challenge_of(request, response)
-    dialled = handshake.dialler_proof(one, challenge, None)
+    dialled = handshake.dialler_proof(one, challenge)
     _, answered = handshake.answer_proof(two, challenge, dialled, NodeId(1))
     proofs = [answered.proof, dialled.proof]
     for field, value in (("nonce", NONCE_2), ("node_id", 3)):
@@ -215,7 +209,7 @@ def test_without_a_secret_nothing_is_proved() -> None:
     request = handshake.hello_request(one, 2, NONCE_1)
     _, response = handshake.answer_hello(two, request, NONCE_2)
     challenge = handshake.challenge_of(request, response)
-    assert response.proof == handshake.dialler_proof(one, challenge, None).proof == b""
+    assert response.proof == handshake.dialler_proof(one, challenge).proof == b""
     with pytest.raises(PeerRefusedError):
         handshake.answer_proof(two, challenge, peer_pb2.PeerProofRequest(proof=b"x"), NodeId(1))
 
@@ -230,7 +224,7 @@ def test_a_stranger_that_dials_is_given_no_proof() -> None:
     _, response = handshake.answer_hello(two, request, NONCE_2)
     assert response.proof == b""
     challenge = handshake.challenge_of(request, response)
-    guess = handshake.dialler_proof(identity_of(1, secret=b"guessed"), challenge, None)
+    guess = handshake.dialler_proof(identity_of(1, secret=b"guessed"), challenge)
     with pytest.raises(PeerRefusedError, match="another cluster secret"):
         handshake.answer_proof(two, challenge, guess, NodeId(1))
 
@@ -241,7 +235,7 @@ def test_an_impostor_that_answers_cannot_prove_itself() -> None:
     request = handshake.hello_request(one, 2, NONCE_1)
     _, response = handshake.answer_hello(identity_of(2, secret=b"guessed"), request, NONCE_2)
     challenge = handshake.challenge_of(request, response)
-    given = handshake.dialler_proof(one, challenge, None)
+    given = handshake.dialler_proof(one, challenge)
     for proof in (given.proof, b"", b"x" * 32):
         answer = peer_pb2.PeerProofResponse(proof=proof)
         with pytest.raises(PeerRefusedError, match="cluster secret"):
@@ -252,26 +246,24 @@ def test_a_recorded_handshake_is_refused_at_another_node_and_later() -> None:
     """A replayed proof is rejected by another node or with another nonce."""
     one = identity_of(1)
     request = handshake.hello_request(one, 0, NONCE_1)
-    for older in (False, True):
-        request.proves_first = not older
-        _, response = handshake.answer_hello(identity_of(2), request, NONCE_2)
+    _, response = handshake.answer_hello(identity_of(2), request, NONCE_2)
+    challenge = handshake.challenge_of(request, response)
+    recorded = handshake.dialler_proof(one, challenge)
+    handshake.answer_proof(identity_of(2), challenge, recorded, NodeId(1))
+    for number, nonce in ((2, b"3" * 32), (3, b"3" * 32), (3, NONCE_2)):
+        again = identity_of(number)
+        _, response = handshake.answer_hello(again, request, nonce)
         challenge = handshake.challenge_of(request, response)
-        recorded = handshake.dialler_proof(one, challenge, None)
-        handshake.answer_proof(identity_of(2), challenge, recorded, NodeId(1))
-        for number, nonce in ((2, b"3" * 32), (3, b"3" * 32), (3, NONCE_2)):
-            again = identity_of(number)
-            _, response = handshake.answer_hello(again, request, nonce)
-            challenge = handshake.challenge_of(request, response)
-            with pytest.raises(PeerRefusedError, match="another cluster secret"):
-                handshake.answer_proof(again, challenge, recorded, NodeId(1))
+        with pytest.raises(PeerRefusedError, match="another cluster secret"):
+            handshake.answer_proof(again, challenge, recorded, NodeId(1))
 
 
-def test_the_first_version_is_refused_once_all_are_newer() -> None:
-    """With `accepts_older` off, the old handshake is rejected and the current one works."""
-    two = replace(identity_of(2), accepts_older=False)
-    shake(identity_of(1), two)
-    with pytest.raises(PeerRefusedError, match=r"^node 1 runs an older version"):
-        shake(identity_of(1), two, older=True)
+def test_a_dialler_that_will_not_prove_first_is_refused_as_too_old() -> None:
+    """Regression: a node with a new directory gave it a proof, from which to guess the secret."""
+    request = handshake.hello_request(identity_of(1), 2, NONCE_1)
+    request.proves_first = False
+    with pytest.raises(PeerRefusedError, match=r"^node 1 is older than .* stop them all"):
+        handshake.answer_hello(identity_of(2), request, NONCE_2)
 
 
 # --- secret rotation ----------------------------------------------------------------------------
@@ -280,24 +272,13 @@ OLD, NEW = (b"the-old-one",), (b"the-new-one",)
 BOTH = OLD + NEW
 
 
-@pytest.mark.parametrize("older", [False, True])
 @pytest.mark.parametrize(
     ("one", "two"), [(OLD, BOTH), (BOTH, NEW), (BOTH, BOTH), (NEW, NEW), (BOTH, NEW + OLD)]
 )
-def test_one_secret_in_common_is_enough(
-    one: tuple[bytes, ...], two: tuple[bytes, ...], *, older: bool
-) -> None:
-    """Nodes that share one secret connect in both directions.
-
-    The old handshake also requires the dialler to have the acceptor's first secret.
-    """
+def test_one_secret_in_common_is_enough(one: tuple[bytes, ...], two: tuple[bytes, ...]) -> None:
+    """Nodes that share one secret connect in both directions."""
     for mine, others in ((one, two), (two, one)):
-        if not (older and others[0] not in mine):
-            shake(
-                replace(identity_of(1), secrets=mine),
-                replace(identity_of(2), secrets=others),
-                older=older,
-            )
+        shake(replace(identity_of(1), secrets=mine), replace(identity_of(2), secrets=others))
 
 
 def test_a_removed_secret_is_rejected() -> None:

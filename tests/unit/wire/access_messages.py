@@ -158,7 +158,6 @@ OTHER_RESPONSES: dict[str, tuple[MessageType, Message]] = {
                 marks=["becd43", "d0e09c"],
                 file="/etc/ss-govern/cluster.secret",
                 fault="cannot be read",
-                accepts_older=True,
             )
         ),
     ),

@@ -6,9 +6,7 @@ from ssgovern.wire.pb import model_pb2, polling_pb2, quota_pb2
 
 KEY = model_pb2.ServiceKey(namespace="prod", group="default", service="orders")
 REPORT = quota_pb2.ShareReport(limit=b"rule", demand=2_000_000, held=250_000, leaves=True)
-GRANT = quota_pb2.ShareGrant(
-    share=1, due=2, legacy_holders=3, contended=True, cold=True, recovering=True
-)
+GRANT = quota_pb2.ShareGrant(share=1, due=2, contended=True, cold=True, recovering=True)
 PARTS = {
     "quota-shares-request": quota_pb2.SharesRequest(service=KEY, reports=[REPORT]),
     "quota-shares-response": quota_pb2.SharesResponse(grants=[GRANT]),
@@ -17,7 +15,10 @@ PARTS = {
     "polling-programs-moved": polling_pb2.ProgramsMoved(
         programs=[polling_pb2.MovedProgram(session_id=b"program", serial=7)]
     ),
-    "quota-grant-with-holders": quota_pb2.ShareGrant(share=1, holders=3, legacy_holders=1),
+    "quota-grant-with-holders": quota_pb2.ShareGrant(
+        share=1,
+        holders=3,
+    ),
     "quota-take-request": quota_pb2.TakeRequest(
         service=KEY,
         counter=b"key",

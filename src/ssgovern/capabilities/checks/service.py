@@ -162,7 +162,7 @@ class CheckService:
         accepted, because each probe resolves and checks it again.
         """
         policy = self._registry.check_policy
-        admit_checks(instance, origin, policy, self._registry.placement.apply_version)
+        admit_checks(instance, origin, policy)
         deadline = asyncio.get_running_loop().time() + _LOOKUP_S
         for check in instance.checks:
             if check.kind == model_pb2.CHECK_KIND_TTL:

@@ -91,7 +91,7 @@ async def list_clients(cluster: ClusterClient, timeout_s: float) -> ClientListin
 async def lost_connections(cluster: ClusterClient, timeout_s: float = 2.0) -> set[str]:
     """Return the ids of the Nacos connections that were cut together, and still hold instances.
 
-    A node that does not answer in time, or is too old for the request, adds none.
+    A node that does not answer in time adds none.
     """
     session, deadline = await cluster.session(), asyncio.get_running_loop().time() + timeout_s
     kind, request = MessageType.CAPABILITY, request_to("clients", "lost", LostConnectionsRequest())

@@ -238,9 +238,7 @@ class ItemsFor:
         while True:
             pages = await self.pages("proposals", request, pb.ConfigProposalsResponse)
             for each in (each for page in pages for each in page.proposals):
-                # An older node ignores the name.
-                if request.name in ("", each.item.service):
-                    found[key_from_wire(each.item), each.version.proposal] = each
+                found[key_from_wire(each.item), each.version.proposal] = each
             # A token is the shard at which a primary has stopped. The others repeat some lines.
             if not (tokens := [page.next_page_token for page in pages if page.next_page_token]):
                 return [found[each] for each in sorted(found)]

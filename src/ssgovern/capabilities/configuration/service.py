@@ -46,7 +46,6 @@ from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
     RevisionConflictError,
-    UnsupportedTypeError,
 )
 from ssgovern.model import (
     SHARDS,
@@ -71,7 +70,6 @@ from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import health_pb2
-from ssgovern.wire.records import APPLY_VERSION_WITH_CLOSED_PROPOSALS, APPLY_VERSION_WITH_PURGES
 
 _logger = logging.getLogger("ssgovern.config")
 
@@ -539,15 +537,12 @@ class ConfigService:
             refused=request.refused,
             author=author,
             person=person_of(author),
-            comment="" if kept is None else request.comment,
+            comment=request.comment,
         )
         self._propose(shard, pb.ConfigEntry(decided=decided, closed_kept=kept), waiter)
 
     @property
-    def _closed_kept(self) -> pb.ConfigClosedKept | None:
-        """None while an older node would discard a closed proposal that the others keep."""
-        if self._registry.placement.apply_version < APPLY_VERSION_WITH_CLOSED_PROPOSALS:
-            return None
+    def _closed_kept(self) -> pb.ConfigClosedKept:
         return pb.ConfigClosedKept(
             proposals=config_limits.CONFIG_CLOSED_PROPOSALS_KEPT,
             age_ms=config_limits.CONFIG_CLOSED_PROPOSALS_KEPT_MS,
@@ -560,8 +555,6 @@ class ConfigService:
         key = topic_of(CONFIG, validation.service_key(request.item))
         shard = shard_of(*key)
         self._registry.placement.check_write(shard)
-        if self._registry.placement.apply_version < APPLY_VERSION_WITH_PURGES:
-            raise UnsupportedTypeError("not every node of the cluster can purge yet: upgrade all")
         purged = pb.ConfigPurged(item=request.item, before=request.before)
         purged.DiscardUnknownFields()
         self._propose(shard, pb.ConfigEntry(purged=purged), waiter)

@@ -15,7 +15,6 @@ from typing import Any
 from ssgovern import limits
 from ssgovern.capabilities.polling.copies import SharedCopies
 from ssgovern.capabilities.polling.items.follower import ItemsFollower
-from ssgovern.capabilities.polling.joint_shares import JointShares
 from ssgovern.capabilities.polling.leases import PolledLease, Renewals
 from ssgovern.capabilities.polling.moves import Moves
 from ssgovern.capabilities.polling.report_settings import ReportSettings
@@ -95,7 +94,6 @@ class Programs:
         self.renewals = Renewals(backend, context.access, start)
         self.reporting = ReportSettings(backend, self.copies, start)
         self.moves = Moves(context.loads, self.cluster, start)
-        self.joint_shares = JointShares()
         self.dismissals = Dismissals(backend.fitness)
         self.rights_revision = 0
         """Grows with every change of anybody's rights."""
@@ -215,7 +213,6 @@ class Programs:
             for _ in range(_SWEEPS_FOR_COPIES):
                 await asyncio.sleep(_SWEEP_S)
                 self._end_absent(now_s := self._wakeups.loop.time())
-                self.joint_shares.sweep(now_s)
             self.copies.sweep()
             self.reporting.sweep(now_s)
 

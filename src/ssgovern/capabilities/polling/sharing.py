@@ -8,13 +8,11 @@ balancer may send each request to another node.
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 from typing import TypeVar
 
 from google.protobuf.message import Message
 
 from ssgovern.capabilities.polling.programs import session_id_of
-from ssgovern.capabilities.polling.service import PollingService
 from ssgovern.capabilities.polling.services import bodies
 from ssgovern.errors import SsGovernError
 from ssgovern.model import valid_key
@@ -41,11 +39,9 @@ async def share(context: ApiContext, request: ApiRequest) -> Answer:
     check_service(asked.service)
     if context.access is not None:
         context.access.check(request.scope.get(WHO), _RIGHTS[asked.side], *key)
-    polling: PollingService = context.backend.services["polling"]
     # Without a token, the caller is an address, which may be any of a load balancer's.
     caller = request.caller if request.scope.get(WHO) else ""
     holder = session_id_of(caller, namespace, group, asked.id)
-    programs = polling.programs(context.backend)
     registry = await context.backend.cluster_client.registry(namespace)
     client, service = registry.capability("rules"), key_to_wire(key)
 
@@ -66,8 +62,7 @@ async def share(context: ApiContext, request: ApiRequest) -> Answer:
                 take = quota_pb2.TakeRequest(service=service, **fields)
                 decided.append(tasks.create_task(ask("take", take, quota_pb2.TakeResponse)))
             if asked.reports or not asked.takes:
-                send = partial(ask, "share", answer=quota_pb2.SharesResponse)
-                granted = await programs.joint_shares.ask(asked.side, shares, send)
+                granted = await ask("share", shares, quota_pb2.SharesResponse)
     except* SsGovernError as errors:
         failure = errors.exceptions[0]
     if failure is not None:
@@ -82,7 +77,6 @@ async def share(context: ApiContext, request: ApiRequest) -> Answer:
 
 def _grant(grant: quota_pb2.ShareGrant) -> bodies.SharedGrant:
     fields = {name: getattr(grant, name) for name in bodies.SharedGrant.model_fields}
-    fields["holders"] = grant.holders or grant.legacy_holders
     return bodies.SharedGrant(**fields)
 
 

@@ -7,7 +7,7 @@ the classes that derive from `Record`, so those may only gain fields.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from copy import copy
 from dataclasses import dataclass
 from typing import Annotated, Literal, NamedTuple
@@ -16,12 +16,10 @@ from pydantic import Field
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch
-from ssgovern.capabilities.rollouts.judging.resources import RESOURCE_SIGNALS
 from ssgovern.capabilities.rollouts.judging.signals import SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, CallSummary, Record, Tally
 from ssgovern.capabilities.rollouts.waits import NO_WAIT, Wait, WaitKind
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
-from ssgovern.wire import records
 
 RunningState = Literal[
     "starting", "preparing", "shifting", "judging", "held", "withdrawn", "watching"
@@ -93,13 +91,6 @@ class RolloutPlan(Record):
     watch_s: Seconds = Field(default=600, description="with all traffic, before the old may go")
     ready_s: Seconds = Field(default=600, description="for new instances to become healthy")
     grace_s: Seconds = Field(default=90, description="for callers that acknowledge nothing")
-
-    def needed_upgrades(self) -> Iterator[tuple[str, int]]:
-        """Yield what older nodes cannot do, each with the apply version from which all can."""
-        if self.ignore:
-            yield "ignore a signal", records.APPLY_VERSION_WITH_SIGNS
-        if any(each.name in self.ignore for each in RESOURCE_SIGNALS):
-            yield "ignore this signal", records.APPLY_VERSION_WITH_RESOURCE_SIGNALS
 
 
 class HarmedCaller(Record):

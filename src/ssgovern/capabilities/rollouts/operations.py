@@ -22,14 +22,12 @@ from ssgovern.errors import (
     NotFoundError,
     PermissionDeniedError,
     RevisionConflictError,
-    UnsupportedTypeError,
 )
 from ssgovern.model import Reach, ServiceKey, check_key, check_name
 from ssgovern.model.authors import person_of
 from ssgovern.model.names import place_options
 from ssgovern.sdk.rules.language.items import DocumentName, check_service
 from ssgovern.server.service.guards import Actor, Guard
-from ssgovern.wire.records import APPLY_VERSION_WITH_MARKS, APPLY_VERSION_WITH_SIGNS
 
 _WRITE_TRIES = 5
 _RECENT_MS = 86_400_000
@@ -104,8 +102,6 @@ class RolloutOperations:
             self._actor.check("write", key)
         for other in filter(None, (each.rpartition("/")[0] for each in plan.fail_on)):
             self._actor.check("read", key._replace(service=other))
-        if service.registry.placement.apply_version < APPLY_VERSION_WITH_MARKS:
-            raise UnsupportedTypeError("some nodes are too old to run rollouts: upgrade all nodes")
         last = None if found is None else found.rollout
         now_ms = service.runtime.wall_ms()
         registry = await service.cluster.registry(key.namespace)
@@ -132,10 +128,6 @@ class RolloutOperations:
         if plan.config:
             may_read = partial(self._may_read, key)
             await preflight.survey_readers(rollout, registry, service.observer, may_read)
-        for what, needed in plan.needed_upgrades():
-            self._check_upgraded(what, needed)
-        if rollout.is_alone:
-            self._check_upgraded("do without an old version")
         if is_approved or not service.config.is_protected(changed_item(key, plan.config)):
             machine.begin(rollout, now_ms, self._caller)
         else:
@@ -153,7 +145,6 @@ class RolloutOperations:
             self._check_command(guard, found.rollout, asked)
             now_ms = self._service.runtime.wall_ms()
             if asked.command == "admit":
-                self._check_upgraded("admit a version")
                 machine.admit(found.rollout, asked.version)
             else:
                 machine.obey(found.rollout, asked.command, self._caller, now_ms)
@@ -177,11 +168,6 @@ class RolloutOperations:
             else:
                 return await self._started(self._shown(rollout))
         raise AssertionError("the last try returns or raises")
-
-    def _check_upgraded(self, what: str, needed: int = APPLY_VERSION_WITH_SIGNS) -> None:
-        """An older node may become the driver, and would drop the fields that it does not know."""
-        if self._service.registry.placement.apply_version < needed:
-            raise UnsupportedTypeError(f"not every node can {what} yet: upgrade all")
 
     def _check_command(
         self, guard: Guard, rollout: Rollout, asked: bodies.RolloutCommandAsk

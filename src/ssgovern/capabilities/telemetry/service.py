@@ -51,7 +51,6 @@ NO_COLLECTOR = (
     "no telemetry collector is running: install the extra `telemetry` and restart a single node, "
     "or run `ss-govern telemetry`"
 )
-_APPLY_VERSION_WITH_HOLDERS = 7
 _EVERYTHING = ServiceKey("*", "*", "*")
 
 
@@ -181,21 +180,14 @@ class TelemetryService:
     def _proofs(self, id_: str, host: str, port: int, holder: str) -> list[str]:
         """`holder` is the id of the collector's token; a node's own collector has none."""
         claim = f"collector {(id_, host.lower(), port)!r}"
-        proofs = [f"{holder}/{each}" for each in self._sign(f"{claim} of {holder}")]
-        return [*proofs, *self._sign_for_older_nodes(claim)]
+        return [f"{holder}/{each}" for each in self._sign(f"{claim} of {holder}")]
 
     def _query_keys(self) -> list[str]:
         """Return the key to send, and then the other keys that a collector must accept."""
         if not self.access.enforced:
             return self._sign("query")
         now = self.runtime.wall_ms() // limits.TELEMETRY_QUERY_KEY_MS
-        keys = (key for period in (now, now - 1, now + 1) for key in self._sign(f"query {period}"))
-        return [*self._sign_for_older_nodes("query"), *keys]
-
-    def _sign_for_older_nodes(self, text: str) -> list[str]:
-        """Sign a text that outlives a revocation, but only while a node may know no other kind."""
-        has_older = self.registry.placement.apply_version < _APPLY_VERSION_WITH_HOLDERS
-        return self._sign(text) if has_older else []
+        return [key for period in (now, now - 1, now + 1) for key in self._sign(f"query {period}")]
 
     def _sign(self, text: str) -> list[str]:
         assert self.access.nodes is not None, "`open_access` gives them to every node"

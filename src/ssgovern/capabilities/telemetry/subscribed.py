@@ -56,7 +56,7 @@ def clients_here(
         if followed := _shared_item(key, namespace) if of_items else key.service * is_wanted(key):
             clients[who.session_id].client_name = who.client_name
             # Only a gRPC library that reads xDS itself has this gap; see `enforcers/grpc.py`.
-            clients[who.session_id].is_xds = "no-limit" in who.features.split()
+            clients[who.session_id].is_xds = "is:grpc" in who.features.split()
             clients[who.session_id].follows.append(followed)
     owned = (
         (session_id, instance.key)

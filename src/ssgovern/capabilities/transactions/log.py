@@ -34,6 +34,8 @@ from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _RESTORED = TransactionReason.RESTORED()
+VERSION_WITH_RESULTS = 1
+"""The first `Entry.version` that stores owners and the results of steps."""
 VERSION_WITH_SHARED_LOCKS = 2
 """The first `Entry.version` in which the spellings of a JDBC URL share their row locks."""
 

@@ -45,9 +45,6 @@ def families(service: TransactionService) -> Iterator[Metric]:
         service.ids_used(parts),
     )
     yield CounterMetricFamily(
-        "ssgovern_transactions_ids_forgotten_early", "Always 0: no id is forgotten early", 0
-    )
-    yield CounterMetricFamily(
         "ssgovern_transactions_orders", "Instructions sent to workers", service.dispatcher.sent
     )
     yield CounterMetricFamily(

@@ -110,7 +110,7 @@ def _begin(call: NativeRequest[pb.BeginRequest]) -> None:
     begin = call.request
     rights = InitiatorRights(call)
     validation.check_begin(begin)
-    rights.check_begin(begin, can_store_owner=service.entry_version > 0)
+    rights.check_begin(begin)
     entry = pb.Entry(begin=begin)
     if is_joined := begin.pattern == pb.JOINED:
         shard = shard_of_domain(begin.namespace, begin.domain)

@@ -51,13 +51,11 @@ class InitiatorRights:
                 self._call.note(f"{self._namespace}/{resource}", error=error)
                 raise
 
-    def check_begin(self, begin: pb.BeginRequest, *, can_store_owner: bool) -> None:
+    def check_begin(self, begin: pb.BeginRequest) -> None:
         """Raise unless the caller may begin a transaction; set its owner."""
         begin.owner = self._call.name if self.is_limited else ""
         if begin.pattern != pb.JOINED:
             self.check(_named(begin.check_resource, begin.steps))
-        elif not can_store_owner:
-            self.check([_ALL])
 
     def check_decide(self, transaction: pb.Transaction, *, commit: bool) -> None:
         """Raise unless the caller may decide an unfinished transaction."""

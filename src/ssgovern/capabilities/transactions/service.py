@@ -16,7 +16,11 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.dispatcher import Dispatcher, WorkerId
-from ssgovern.capabilities.transactions.log import VERSION_WITH_SHARED_LOCKS, Transactions
+from ssgovern.capabilities.transactions.log import (
+    VERSION_WITH_RESULTS,
+    VERSION_WITH_SHARED_LOCKS,
+    Transactions,
+)
 from ssgovern.capabilities.transactions.reasons import TransactionReason, why_no_worker
 from ssgovern.capabilities.transactions.settings import MORE_IDS, TransactionsSettings
 from ssgovern.capabilities.transactions.timers import Timers
@@ -31,7 +35,7 @@ from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import transactions_pb2 as pb
-from ssgovern.wire.records import APPLY_VERSION_WITH_SHARED_LOCKS, APPLY_VERSION_WITH_STEP_RESULTS
+from ssgovern.wire.records import APPLY_VERSION_WITH_SHARED_LOCKS
 
 _logger = logging.getLogger("ssgovern.transactions")
 _PROPOSE_AGAIN_MS = 2_000
@@ -182,7 +186,7 @@ class TransactionService:
         apply_version = self._registry.placement.apply_version
         if apply_version >= APPLY_VERSION_WITH_SHARED_LOCKS:
             return VERSION_WITH_SHARED_LOCKS
-        return int(apply_version >= APPLY_VERSION_WITH_STEP_RESULTS)
+        return VERSION_WITH_RESULTS
 
     def propose(self, shard: ShardId, entry: pb.Entry, waiter: Waiter) -> None:
         """Propose an entry. Raises if the shard accepts no writes on this node now."""

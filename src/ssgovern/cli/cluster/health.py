@@ -9,14 +9,12 @@ from ssgovern.errors import (
     DeadlineExceededError,
     InvalidArgumentError,
     UnavailableError,
-    UnsupportedTypeError,
 )
-from ssgovern.sdk.client.connecting.session import ClientSession
 from ssgovern.sdk.client.operating.administration import status_from_wire
-from ssgovern.sdk.client.operating.all_nodes import ask_all, ask_node, known_live_nodes
+from ssgovern.sdk.client.operating.all_nodes import ask_node, known_live_nodes
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import ClusterStatus
-from ssgovern.server.health.findings import Finding, Health, found, from_wire, to_wire
+from ssgovern.server.health.findings import Health, found, from_wire, to_wire
 from ssgovern.server.health.placement import health_of
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import health_pb2 as pb
@@ -47,7 +45,7 @@ async def status_of(registry: Registry) -> ClusterStatus:
 
 
 async def ask_health(registry: Registry, depth: pb.HealthDepth) -> pb.HealthResponse:
-    """Ask the connected node to check all nodes; if it is too old for that, ask another one."""
+    """Ask the connected node to check all nodes; if it fails, ask another one."""
     # The session is internal to the package and has no public accessor.
     session, request = registry._session, pb.HealthRequest(depth=depth)
     # Fail within the user's own timeout if no node can be reached.
@@ -60,21 +58,6 @@ async def ask_health(registry: Registry, depth: pb.HealthDepth) -> pb.HealthResp
     for ask in asks:
         try:
             return await ask()
-        except UnsupportedTypeError:
-            continue
         except (UnavailableError, DeadlineExceededError) as error:
             failure = error.message
-    if failure:
-        return _only(found("pending", "degraded", detail=failure), {})
-    return await _of_older_nodes(session, deadline)
-
-
-async def _of_older_nodes(session: ClientSession, deadline: float) -> pb.HealthResponse:
-    request, answer = native_pb2.StatusRequest(), native_pb2.StatusResponse
-    statuses, _ = await ask_all(session, MessageType.STATUS, request, answer, deadline)
-    versions = {each.node_id: each.version for each in statuses}
-    return _only(found("not-checked", "advice", versions), versions)
-
-
-def _only(finding: Finding, versions: dict[int, str]) -> pb.HealthResponse:
-    return pb.HealthResponse(findings=[to_wire(finding)], versions=versions)
+    return pb.HealthResponse(findings=[to_wire(found("pending", "degraded", detail=failure))])

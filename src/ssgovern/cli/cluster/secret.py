@@ -45,7 +45,6 @@ class NodeSecrets(NamedTuple):
     file: str = ""
     fault: str = ""
     answered: bool = True
-    accepts_older: bool = False
 
 
 class RotationStep(NamedTuple):
@@ -98,7 +97,6 @@ async def _rotate(target: Target) -> int:
                 tuple(answer.marks),
                 answer.file,
                 answer.fault,
-                accepts_older=answer.accepts_older,
             )
         )
     step = next_step(nodes)
@@ -168,10 +166,6 @@ def _begin(reachable: Sequence[NodeSecrets], away: Sequence[int]) -> RotationSte
         "After a change, copy new.secret over cluster/operator/cluster.secret if `cluster init` "
         "wrote one, and delete the copies of new.secret."
     )
-    older = [node for node in reachable if node.accepts_older]
-    if older:
-        why = "Before you change it, upgrade all nodes: the first version cannot accept two."
-        return RotationStep("upgrade", _ids(older), (done, why))
     lines = (
         done,
         "",

@@ -29,7 +29,6 @@ from ssgovern.errors import (
     PermissionDeniedError,
     Retry,
     SsGovernError,
-    UnsupportedTypeError,
 )
 from ssgovern.model import SHARDS, NodeId
 from ssgovern.runtime.container import check_writable
@@ -314,7 +313,7 @@ async def report_taken(registry: Registry) -> str:
         lambda node: client.ask_node(node, "taken", taken, type(taken), timeout=_REPORT_S),
     )
     answers, errors = split_errors(results)
-    if answers or (errors and all(isinstance(e, UnsupportedTypeError) for e in errors.values())):
+    if answers:
         return ""
     why = next((each.message for each in errors.values()), "no node is known")
     return f"The backup is complete, but the cluster has not recorded its time: {why}"
@@ -325,8 +324,6 @@ async def _access(registry: Registry) -> AccessFound:
         answer = await AccessAdministration(registry).for_backup()
     except PermissionDeniedError:
         return AccessFound(None, "that takes the right to administer, as the role admin has it")
-    if not answer.for_backup:
-        return AccessFound(None, "the node that was asked is of an older version")
     return AccessFound(EMPTY_ACCESS.changed(change_from_wire(answer.state)))
 
 

@@ -14,7 +14,6 @@ from typing import Any, NamedTuple
 
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.errors import ConfigError, SsGovernError
-from ssgovern.runtime.pickling import pickle_for_parent
 from ssgovern.server.node.config.keys import ServerConfig, config_keys, with_all_sections
 
 
@@ -50,7 +49,7 @@ def main(supervisor: Connection[Any, Any]) -> int:
         os.set_blocking(supervisor.fileno(), True)
         # If the supervisor is gone, this node is already stopping, so the error can be ignored.
         with suppress(ConnectionError):
-            supervisor.send_bytes(pickle_for_parent(message))
+            supervisor.send(message)
 
     values, failpoints = supervisor.recv()
     config = with_all_sections().model_validate(values)

@@ -24,8 +24,8 @@ from ssgovern.core.controller.safety import (
 )
 from ssgovern.core.controller.soft import SoftState
 from ssgovern.core.controller.state import (
-    FORMAT_VERSION,
     FORMAT_VERSION_MAX,
+    FORMAT_VERSION_MIN,
     ClusterState,
     NodeMarked,
     NodeRegistered,
@@ -44,6 +44,7 @@ from ssgovern.errors import (
     UnsupportedVersionError,
 )
 from ssgovern.model import NodeId, ShardId
+from ssgovern.version import TOO_OLD
 
 
 class RejectionCause(StrEnum):
@@ -73,7 +74,7 @@ class NodeRegistration:
     """The cluster that the node is configured to join. If empty, the node accepts any cluster."""
     directory_cluster_id: bytes = b""
     """The cluster that the node's data directory belongs to; empty if it has not joined one."""
-    formats: tuple[int, int] = (FORMAT_VERSION, FORMAT_VERSION_MAX)
+    formats: tuple[int, int] = (FORMAT_VERSION_MIN, FORMAT_VERSION_MAX)
     """The oldest and newest formats of cluster metadata that the node supports."""
     capabilities: tuple[str, ...] = ()
     """The capabilities whose entries the node can apply."""
@@ -171,7 +172,14 @@ def _check_cluster(state: ClusterState, request: NodeRegistration) -> None:
             field="data_directory",
         )
     oldest, newest = request.formats
-    if not oldest <= state.settings.format_version <= newest:
+    if newest < FORMAT_VERSION_MIN:
+        raise UnsupportedVersionError(
+            f"node {request.node} {TOO_OLD}",
+            format=state.settings.format_version,
+            cause=RejectionCause.TOO_OLD,
+        )
+    # A cluster whose nodes were all stopped for the upgrade still has its earlier format.
+    if not oldest <= max(state.settings.format_version, FORMAT_VERSION_MIN) <= newest:
         older = newest < state.settings.format_version
         raise UnsupportedVersionError(
             f"node {request.node} understands cluster format {oldest} to {newest}, the cluster "

@@ -20,6 +20,7 @@ from ssgovern.core.controller.soft import SoftState
 from ssgovern.core.controller.state import (
     FORMAT_VERSION,
     FORMAT_VERSION_MAX,
+    FORMAT_VERSION_MIN,
     ClusterSettings,
     ClusterState,
     Record,
@@ -74,6 +75,10 @@ def enable_supported_features(draft: Draft, soft: SoftState) -> None:
     settings = draft.state.settings
     known = [soft.known_by(node.id) for node in draft.state.nodes.values() if not node.lost]
     newest = min(*(each for each, _ in known), FORMAT_VERSION_MAX) if known else 0
+    live = [soft.known_by(node.id)[0] for node in draft.state.nodes.values() if node.live]
+    if live and min(live) >= FORMAT_VERSION_MIN:
+        # A node that is away cannot return with a release that lacks this format.
+        newest = max(newest, FORMAT_VERSION_MIN)
     if newest > settings.format_version:
         settings = replace(settings, format_version=newest)
         summary = f"every node understands format {newest}: it is used from now on"

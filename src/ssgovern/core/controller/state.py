@@ -16,12 +16,13 @@ from ssgovern.model import NodeId, ShardId
 from ssgovern.wire.records import APPLY_VERSION
 
 FORMAT_VERSION = 1
-"""The format version with which a new cluster starts. Every release supports this version."""
+"""The first format version. The stored data of every format opens."""
+FORMAT_VERSION_MIN = 10
+"""The format that every node must know. A cluster with an older one moves to it at its start."""
 FORMAT_VERSION_MAX = FORMAT_VERSION + APPLY_VERSION
 """The newest format version that this release supports.
 
-Format 2 adds the field `Record.apply_version` to shard entries, and stops nodes from authenticating
-with the legacy handshake (see `ClusterSettings.accepts_older`). Format 3 adds health checks. Format
+Format 2 adds the field `Record.apply_version` to shard entries. Format 3 adds health checks. Format
 4 adds the purging of configuration versions, and signs log-in tickets with a key that backups lack.
 Format 5 adds marks, which end soon after their instance, and updates of large instances.
 Format 6 adds version 1 of the entries of transactions (`Entry.version`), and the signs of rollouts.
@@ -58,11 +59,6 @@ class ClusterSettings:
     def apply_version(self) -> int:
         """The apply version of shard entries; see `Record.apply_version`."""
         return self.format_version - FORMAT_VERSION
-
-    @property
-    def accepts_older(self) -> bool:
-        """Whether nodes may authenticate with the legacy handshake, which format 2 disables."""
-        return self.format_version < 2
 
 
 MachineId = str | NodeId

@@ -106,8 +106,7 @@ def check_syntax(content: bytes, type_: str) -> None:
 
 def is_syntax_error(error: InvalidArgumentError) -> bool:
     """Whether content was rejected because it is malformed for its type, named in `syntax`."""
-    # Nodes of version 0.2 send no such field.
-    return "syntax" in error.fields or error.message.startswith("not valid ")
+    return "syntax" in error.fields
 
 
 def _raise(fault: ParseError) -> NoReturn:

@@ -14,7 +14,7 @@ import threading
 from collections.abc import Mapping
 from dataclasses import replace
 
-from ssgovern.errors import ClosedError, InvalidArgumentError, SsGovernError, UnsupportedTypeError
+from ssgovern.errors import ClosedError, InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP
 from ssgovern.model.topics import Usage
 from ssgovern.sdk.client.capability import CapabilityClient
@@ -72,8 +72,6 @@ class CollectorFinder:
                 return
             except SsGovernError as error:
                 _logger.debug("cannot look for collectors: %s", error)
-                if isinstance(error, UnsupportedTypeError):
-                    pause_s = _REFRESH_S_MAX
             finally:
                 self.has_asked.set()
             if self.endpoints:

@@ -21,7 +21,7 @@ async def find_collectors(
     """Return the collectors that a node has admitted, including unavailable ones, by id.
 
     Anybody who may register services could register a false collector, so a client must send its
-    token only to the admitted ones. Raises UnsupportedTypeError if the node is of an older release.
+    token only to the admitted ones.
     """
     response = await client.ask(
         "collectors",

@@ -38,8 +38,7 @@ class StepResults(dict[str, Any]):
     def __missing__(self, resource: str) -> NoReturn:
         raise KeyError(
             f"no result of {resource!r} is known, only of {list(self)}: that step has not run or"
-            " gave none (in a barrier block, set `step.result`), its worker or a node is still of"
-            " release 0.4, or the saga ended long ago"
+            " gave none (in a barrier block, set `step.result`), or the saga ended long ago"
         )
 
 

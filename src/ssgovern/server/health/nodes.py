@@ -39,8 +39,8 @@ _MAY_DIFFER = (
 
 
 def facts_of(reports: Sequence[NodeReport]) -> dict[int, NodeFacts]:
-    """Return the facts of the nodes that have reported all of theirs."""
-    return {each.node_id: each.facts for each in reports if not (each.error or each.is_older)}
+    """Return the facts of the nodes that have answered."""
+    return {each.node_id: each.facts for each in reports if not each.error}
 
 
 def versions_of(reports: Sequence[NodeReport]) -> dict[int, str]:
@@ -58,7 +58,7 @@ def check_nodes(reports: Sequence[NodeReport], live: Sequence[int]) -> Iterator[
     yield from _clocks([each for each in reports if each.node_id in facts])
     for report in reports:
         if not report.error:
-            yield from _resources(report.node_id, report.facts, is_older=report.is_older)
+            yield from _resources(report.node_id, report.facts)
     yield from _ended_protection(facts)
     yield from check_polling_room(facts)
     yield from check_polling_spread(facts)
@@ -67,14 +67,12 @@ def check_nodes(reports: Sequence[NodeReport], live: Sequence[int]) -> Iterator[
     yield from check_backups(facts)
     if len(grouped(versions := versions_of(reports))) > 1:
         yield found("versions-differ", "advice", detail=by_node(versions))
-    if older := [each.node_id for each in reports if each.is_older]:
-        yield found("not-checked", "advice", older)
 
 
 def check_withdrawn(reports: Sequence[NodeReport]) -> Iterator[Finding]:
     """Say why nodes that run have given up their roles."""
     for node, facts in facts_of(reports).items():
-        findings = _resources(node, facts, is_older=False)
+        findings = _resources(node, facts)
         yield from (each for each in findings if each.check in WITHDRAWALS)
 
 
@@ -145,12 +143,10 @@ def _clocks(reports: Sequence[NodeReport]) -> Iterator[Finding]:
             yield found(wording, "degraded", [report.node_id], by=span(skew_ms), of=median.node_id)
 
 
-def _resources(node: int, facts: NodeFacts, *, is_older: bool) -> Iterator[Finding]:
+def _resources(node: int, facts: NodeFacts) -> Iterator[Finding]:
     status = facts.status
     if status.writes_refused:
         yield found("disk-full", "bad", [node], status.writes_refused)
-    if is_older:
-        return
     if facts.disk_fault:
         yield found("disk-unusable", "degraded", [node], facts.disk_fault)
     elif facts.disk_free_bytes < _FREE_BYTES_MIN and not status.writes_refused:

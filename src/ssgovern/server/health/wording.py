@@ -109,9 +109,8 @@ _RENEW_ISSUER = Text(
     "先把新的 CA 加入每个节点和客户端的 tls.ca，再重新签发证书。",
 )
 _MORE_POLLING_ROOM = Text(
-    "add nodes, or raise {bound} and restart. A starter of 0.8.0 or older counts twice if it"
-    " imports items.",
-    "请增加节点，或调高 {bound} 后重启。0.8.0 及更早的 starter 如果导入了配置项，会计为两个。",
+    "add nodes, or raise {bound} and restart.",
+    "请增加节点，或调高 {bound} 后重启。",
 )
 _SYNCHRONIZE = Text(
     "synchronize the clocks (chrony, systemd-timesyncd): tokens, certificates and telemetry"
@@ -781,13 +780,6 @@ WORDING = {
     ),
     "versions-differ": (
         Text("the nodes run different versions", "各节点的版本不一致"),
-        Text("finish the upgrade, one node at a time.", "请逐个节点完成升级。"),
-    ),
-    "not-checked": (
-        Text(
-            "keys, certificates and clocks are not checked on the older {nodes}",
-            "节点 {ids} 版本较旧，未检查其密钥、证书和时钟",
-        ),
         Text("finish the upgrade, one node at a time.", "请逐个节点完成升级。"),
     ),
 }

@@ -149,7 +149,7 @@ class Enrolment:
                     runtime=self._runtime,
                     timeout=_ASK_S,
                     tls=tls or False,
-                    token=ChallengeResponder(tokens.answer, tokens.older),
+                    token=ChallengeResponder(tokens.answer),
                 ) as registry:
                     status = await registry.cluster_status()
             except SsGovernError as error:

@@ -182,8 +182,6 @@ class NodeBackend:
         self._node = node
         self.node_id = node_id
         self.cluster_client = cluster_client
-        self.gateway = cluster_client
-        """The name that older packages use."""
         self.runtime = runtime
         self._metrics = Metrics()
 

@@ -14,7 +14,6 @@ import logging
 import math
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
-from functools import partial
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 from ssgovern import limits
@@ -66,7 +65,6 @@ from ssgovern.server.node.membership.identity import Identity, load_or_create
 from ssgovern.server.node.membership.metadata import Metadata, MetadataChange
 from ssgovern.server.node.membership.sole import SoleMembership
 from ssgovern.server.node.metrics.recent import RecentMetrics, replica_lags
-from ssgovern.server.node.older_hooks import run_older_hooks
 from ssgovern.server.node.push_driver import PushDriver
 from ssgovern.server.node.session_driver import SessionDriver
 from ssgovern.server.node.shards.applier import Applier
@@ -344,7 +342,7 @@ class Node:
             client_name=client_name,
             runtime=self._runtime,
             tls=self.tls or False,
-            token=ChallengeResponder(nodes.answer, nodes.older),
+            token=ChallengeResponder(nodes.answer),
         )
         client._session.before_call = before_forwarding
         client._session._nodes.warns_of_waiting = False
@@ -717,13 +715,9 @@ class Node:
         config, lifecycle = self._config, Lifecycle(group)
         for name, capability in installed(NodeComponents).items():
             settings = config.section(name) if capability.settings else None
-            run: Run
-            if capability.has_older_hooks:
-                run = partial(run_older_hooks, capability, self)
-            elif capability.run and (not isinstance(settings, ProtocolSection) or settings.port):
-                run = capability.run()
-            else:
+            if not capability.run or (isinstance(settings, ProtocolSection) and not settings.port):
                 continue
+            run: Run = capability.run()
             context = RunContext(
                 name,
                 self.server.services.get(name),

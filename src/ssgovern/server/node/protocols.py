@@ -43,12 +43,6 @@ from ssgovern.wire.pb import applied_pb2
 
 log = logging.getLogger("ssgovern.node")
 
-_FORMAT_OF_KEYS = 4
-"""The first format of a cluster in which every node verifies tickets with a key."""
-_FORMAT_OF_SEALED_TOKENS = 8
-"""The first format of a cluster in which every node opens sealed tokens."""
-_ISSUED_OLDER_TICKETS = "nacos"
-"""The only port that gave out tickets in version 0.2, and so the only one that accepts them."""
 _HAS_IMPORTED_USERS = "nacos"
 
 
@@ -69,7 +63,7 @@ async def serving(
     most, own = config.limits.followed_max, _PortBackend(node, node.cluster_client, runtime)
     services = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms, most, own)
     items = TopicCache(node.cluster_client, ItemCopy, runtime.wall_ms, most, own)
-    keys = _ticket_keys(node, runtime)
+    keys = TicketKeys(node.root, runtime, lambda: node.secrets.accepted)
     await keys.refresh()
     node.admission.queue_delays.append(node.access_commands.passwords.delay_s)
     async with TaskGroup() as tasks, AsyncExitStack() as running:
@@ -145,18 +139,6 @@ def _token_users(node_id: int, contexts: Iterable[ProtocolContext]) -> Iterator[
             yield principal.credential.removeprefix(TOKEN), (node_id << 32 | number).to_bytes(8)
 
 
-def _ticket_keys(node: Node, runtime: Runtime) -> TicketKeys:
-    def has_older_nodes() -> bool | None:
-        if node.access.is_behind():
-            return None
-        return node.metadata.state.settings.format_version < _FORMAT_OF_KEYS
-
-    upgraded_at_ms = node.membership.identity.upgraded_at_ms or 0
-    return TicketKeys(
-        node.root, runtime, lambda: node.secrets.accepted, has_older_nodes, upgraded_at_ms
-    )
-
-
 def _context(
     name: str,
     node: Node,
@@ -169,13 +151,11 @@ def _context(
 ) -> ProtocolContext:
     backend = _PortBackend(node, node.cluster_client, runtime, config.node.id)
     roles = config.protocols[name].anonymous_roles
-    accepted = partial(keys.accepted, also_older=name == _ISSUED_OLDER_TICKETS)
     tickets = Tickets(
         node.access,
         runtime.wall_ms,
         keys.current,
-        accepted,
-        lambda: node.metadata.state.settings.format_version >= _FORMAT_OF_SEALED_TOKENS,
+        keys.accepted,
         has_imported_users=name == _HAS_IMPORTED_USERS,
     )
     tls = None

@@ -21,12 +21,10 @@ from ssgovern.model.health import (
     full_target,
     parse_target,
     validate_checks,
-    why_checks_wait,
 )
 from ssgovern.model.hosts import Address, address_in, folded, network_in, without_brackets
 from ssgovern.wire.codec import check_from_wire
 from ssgovern.wire.pb import model_pb2
-from ssgovern.wire.records import APPLY_VERSION_WITH_CHECKS
 
 _THIS_MACHINE = (ip_address("127.0.0.1"), ip_address("::1"))
 
@@ -134,16 +132,12 @@ def literal_addresses(host: str) -> list[str]:
     return [] if address_in(host) is None else [host]
 
 
-def admit_checks(
-    instance: model_pb2.Instance, origin: str | None, policy: TargetPolicy, apply_version: int
-) -> None:
+def admit_checks(instance: model_pb2.Instance, origin: str | None, policy: TargetPolicy) -> None:
     """Validate a registration's checks, complete their targets and record their origin.
 
     `origin` is the client's address. It is None if another node has already validated the checks,
     recorded their origin and forwarded them.
     """
-    if apply_version < APPLY_VERSION_WITH_CHECKS:
-        raise why_checks_wait()
     check_count(len(instance.checks))
     for check in instance.checks:
         if check.kind not in model_pb2.CheckKind.values():

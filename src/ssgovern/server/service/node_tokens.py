@@ -3,9 +3,6 @@
 Such a session has all rights, so a token is valid for one connection only: it is an HMAC over the
 target's fresh challenge, both node ids and the session id, and cannot be replayed later or at
 another node. The caller supplies the keys.
-
-Nodes that run the first release of ss-govern do not support challenges. Their token covers only the
-session id and never expires. It is accepted while `accepts_older` returns true.
 """
 
 from __future__ import annotations
@@ -18,14 +15,12 @@ BEGIN = "ssg_node_"
 """Prefix of all node tokens."""
 NONCE_BYTES = 32
 _PURPOSE = b"ss-govern node as client"
-_OLDER_PURPOSE = b"ss-govern session of a node"
 
 
 class VerifiedNode(NamedTuple):
     """The node that presented a valid token, and the key that verified it."""
 
     node_id: int
-    """The node's id, or 0 if it used the legacy token format, which carries no id."""
     key: bytes
 
     def __repr__(self) -> str:
@@ -50,7 +45,6 @@ class NodeTokens:
         self._random_bytes = random_bytes
         self.are_unprovable = False
         """Whether the cluster has no secret, so that any process may act as one of its nodes."""
-        self.accepts_older: Callable[[], bool] = lambda: False
 
     def challenge(self) -> bytes:
         """Return a fresh nonce for a new connection."""
@@ -70,23 +64,11 @@ class NodeTokens:
         """
         return [hmac.digest(key, text, "sha256").hex() for key in self.keys()]
 
-    def older(self, session_id: bytes) -> str:
-        """Return a token in the legacy format, or "" if that format is not accepted.
-
-        A legacy token does not depend on a challenge.
-        """
-        if not self.accepts_older():
-            return ""
-        return BEGIN + hmac.digest(self.keys()[0], _OLDER_PURPOSE + session_id, "sha256").hex()
-
     def check(self, token: str, session_id: bytes, nonce: bytes) -> VerifiedNode | None:
         """Verify a token against the connection's challenge; return its node, or None."""
         if not (session_id and token.startswith(BEGIN)):
             return None
-        text = token.removeprefix(BEGIN)
-        number, _, rest = text.partition("_")
-        if not rest:
-            return self._check_older(text, session_id)
+        number, _, rest = token.removeprefix(BEGIN).partition("_")
         if not nonce or not (number.isascii() and number.isdigit() and len(number) <= 10):
             return None
         covered = _covered(int(number), self.node_id, nonce, session_id)
@@ -97,17 +79,9 @@ class NodeTokens:
                 return VerifiedNode(int(number), key)
         return None
 
-    def _check_older(self, text: str, session_id: bytes) -> VerifiedNode | None:
-        if self.accepts_older():
-            for key in self.keys():
-                expected = hmac.digest(key, _OLDER_PURPOSE + session_id, "sha256").hex()
-                if hmac.compare_digest(expected.encode(), text.encode()):
-                    return VerifiedNode(0, key)
-        return None
-
     def holds(self, verified: VerifiedNode) -> bool:
         """Whether a previously verified token is still acceptable."""
-        return verified.key in self.keys() and (verified.node_id != 0 or self.accepts_older())
+        return verified.key in self.keys()
 
 
 def _covered(source: int, target: int, nonce: bytes, session_id: bytes) -> bytes:

@@ -321,7 +321,7 @@ class RegistryService:
         # that is still joining the cluster.
         self.placement.check_write(shard_of(*key))
         origin = "" if sender is None else None if sender.is_node else sender.address
-        admit_checks(instance, origin, self.check_policy, self.placement.apply_version)
+        admit_checks(instance, origin, self.check_policy)
 
     def change_check(self, shard: ShardId, change: log_pb2.CheckChanged, waiter: Waiter) -> None:
         """Propose a new result of a check."""

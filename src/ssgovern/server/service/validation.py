@@ -12,7 +12,12 @@ from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.core.registry.subscriptions import MaskedPattern, Target, within
-from ssgovern.errors import InvalidArgumentError, LimitExceededError, SessionForeignError
+from ssgovern.errors import (
+    InvalidArgumentError,
+    LimitExceededError,
+    SessionForeignError,
+    UnsupportedVersionError,
+)
 from ssgovern.model import (
     LogPosition,
     Pattern,
@@ -36,6 +41,7 @@ from ssgovern.model.session import SESSION_ID_BYTES, SESSION_SECRET_BYTES
 from ssgovern.model.topics import is_service, split_group
 from ssgovern.server.components import has_part
 from ssgovern.server.service.placement import ALL_SHARDS, mask_from_wire
+from ssgovern.version import UPGRADE_CLIENT
 from ssgovern.wire.codec import decode, encode, key_from_wire, key_to_wire
 from ssgovern.wire.pb import model_pb2, native_pb2
 from ssgovern.wire.records import CHECKS_TAG_BYTE, InstanceToRegister
@@ -182,8 +188,7 @@ def condition(registration: native_pb2.Registration, *, by_client: bool) -> nati
 
     A client sends the condition `none` ("the instance must not exist") only when it registers
     again. By then the instance may have other owners, and the client should become one more. The
-    flag `or_joins` allows that. Released SDKs do not set the flag, so this function sets it for
-    them.
+    flag `or_joins` allows that.
     """
     requested = registration.condition
     match requested.WhichOneof("there_is"):
@@ -192,7 +197,9 @@ def condition(registration: native_pb2.Registration, *, by_client: bool) -> nati
         case "any" if requested.any:
             return native_pb2.Condition(any=True)
         case "none" if requested.none:
-            return native_pb2.Condition(none=True, or_joins=requested.or_joins or by_client)
+            if by_client and not requested.or_joins:
+                raise UnsupportedVersionError(f"this SDK is too old: {UPGRADE_CLIENT}")
+            return native_pb2.Condition(none=True, or_joins=requested.or_joins)
         case _:
             # The condition may come from a newer client. Reject it rather than treat it as met.
             raise InvalidArgumentError(

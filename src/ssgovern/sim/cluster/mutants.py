@@ -49,7 +49,6 @@ from ssgovern.server.node.shards.hosted import HostedShard
 from ssgovern.server.node.shards.replica_driver import ReplicaDriver, _RunsWork
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.sim.taps import Method, Taps
-from ssgovern.transport.links import PeerLinks
 from ssgovern.wire.pb import native_pb2
 
 
@@ -159,7 +158,7 @@ def minimum_ignored(taps: Taps) -> None:
 def replica_acknowledges_before_sync(taps: Taps) -> None:
     """A replica acknowledges entries before their fsync.
 
-    Runs (compact appends) are disabled, because they would bypass the patched code.
+    Runs (compact appends) take the ordinary path, or they would bypass the patched code.
     """
 
     def make(do: Method) -> object:
@@ -176,7 +175,9 @@ def replica_acknowledges_before_sync(taps: Taps) -> None:
         return early
 
     taps.replace(ReplicaDriver, "do", make)
-    taps.replace(PeerLinks, "accepts_runs", lambda _: lambda _self, _node: False)
+    taps.replace(
+        ReplicaDriver, "on_runs", lambda _: lambda _self, _group, _source, runs, _: [*runs]
+    )
 
 
 def runs_acknowledged_before_sync(taps: Taps) -> None:

@@ -59,20 +59,18 @@ class HealthFinding(_message.Message):
     def __init__(self, check: _Optional[str] = ..., level: _Optional[str] = ..., problem: _Optional[str] = ..., remedy: _Optional[str] = ..., detail: _Optional[str] = ..., nodes: _Optional[_Iterable[int]] = ..., cause: _Optional[str] = ...) -> None: ...
 
 class NodeReport(_message.Message):
-    __slots__ = ("node_id", "facts", "is_older", "error", "ahead_ms_min", "ahead_ms_max")
+    __slots__ = ("node_id", "facts", "error", "ahead_ms_min", "ahead_ms_max")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     FACTS_FIELD_NUMBER: _ClassVar[int]
-    IS_OLDER_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     AHEAD_MS_MIN_FIELD_NUMBER: _ClassVar[int]
     AHEAD_MS_MAX_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     facts: NodeFacts
-    is_older: bool
     error: str
     ahead_ms_min: int
     ahead_ms_max: int
-    def __init__(self, node_id: _Optional[int] = ..., facts: _Optional[_Union[NodeFacts, _Mapping]] = ..., is_older: _Optional[bool] = ..., error: _Optional[str] = ..., ahead_ms_min: _Optional[int] = ..., ahead_ms_max: _Optional[int] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[int] = ..., facts: _Optional[_Union[NodeFacts, _Mapping]] = ..., error: _Optional[str] = ..., ahead_ms_min: _Optional[int] = ..., ahead_ms_max: _Optional[int] = ...) -> None: ...
 
 class NodeFacts(_message.Message):
     __slots__ = ("status", "received_ms", "answered_ms", "settings", "secrets", "keys", "certificates", "rejected_files", "links", "disk_free_bytes", "disk_fault", "descriptors_max", "descriptors_open", "slow", "machine", "metrics", "warnings", "backup", "expired_tokens", "notices", "overloads", "refused_clients", "polling", "protection")

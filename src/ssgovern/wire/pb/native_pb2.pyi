@@ -1021,18 +1021,16 @@ class AccessQuestion(_message.Message):
     def __init__(self, for_backup: _Optional[bool] = ..., uses: _Optional[bool] = ..., secrets: _Optional[bool] = ..., notes_of: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AcceptedSecrets(_message.Message):
-    __slots__ = ("node_id", "marks", "file", "fault", "accepts_older")
+    __slots__ = ("node_id", "marks", "file", "fault")
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
     MARKS_FIELD_NUMBER: _ClassVar[int]
     FILE_FIELD_NUMBER: _ClassVar[int]
     FAULT_FIELD_NUMBER: _ClassVar[int]
-    ACCEPTS_OLDER_FIELD_NUMBER: _ClassVar[int]
     node_id: int
     marks: _containers.RepeatedScalarFieldContainer[str]
     file: str
     fault: str
-    accepts_older: bool
-    def __init__(self, node_id: _Optional[int] = ..., marks: _Optional[_Iterable[str]] = ..., file: _Optional[str] = ..., fault: _Optional[str] = ..., accepts_older: _Optional[bool] = ...) -> None: ...
+    def __init__(self, node_id: _Optional[int] = ..., marks: _Optional[_Iterable[str]] = ..., file: _Optional[str] = ..., fault: _Optional[str] = ...) -> None: ...
 
 class TokenUse(_message.Message):
     __slots__ = ("token_id", "minutes_ago", "sessions", "session_ids")

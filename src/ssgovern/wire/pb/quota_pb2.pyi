@@ -30,22 +30,20 @@ class SharesRequest(_message.Message):
     def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., reports: _Optional[_Iterable[_Union[ShareReport, _Mapping]]] = ..., holder: _Optional[bytes] = ...) -> None: ...
 
 class ShareGrant(_message.Message):
-    __slots__ = ("share", "due", "holders", "legacy_holders", "contended", "cold", "recovering")
+    __slots__ = ("share", "due", "holders", "contended", "cold", "recovering")
     SHARE_FIELD_NUMBER: _ClassVar[int]
     DUE_FIELD_NUMBER: _ClassVar[int]
     HOLDERS_FIELD_NUMBER: _ClassVar[int]
-    LEGACY_HOLDERS_FIELD_NUMBER: _ClassVar[int]
     CONTENDED_FIELD_NUMBER: _ClassVar[int]
     COLD_FIELD_NUMBER: _ClassVar[int]
     RECOVERING_FIELD_NUMBER: _ClassVar[int]
     share: int
     due: int
     holders: int
-    legacy_holders: int
     contended: bool
     cold: bool
     recovering: bool
-    def __init__(self, share: _Optional[int] = ..., due: _Optional[int] = ..., holders: _Optional[int] = ..., legacy_holders: _Optional[int] = ..., contended: _Optional[bool] = ..., cold: _Optional[bool] = ..., recovering: _Optional[bool] = ...) -> None: ...
+    def __init__(self, share: _Optional[int] = ..., due: _Optional[int] = ..., holders: _Optional[int] = ..., contended: _Optional[bool] = ..., cold: _Optional[bool] = ..., recovering: _Optional[bool] = ...) -> None: ...
 
 class SharesResponse(_message.Message):
     __slots__ = ("grants", "is_by_holder")

@@ -8,7 +8,6 @@ import pytest
 from support.access_site import Guarded, bearer
 from support.config_commands import Command, with_commands
 from support.native_access import command, new_token, set_up
-from support.node_cores import Places
 from support.nodes import Stage, config_of, run_world, serving
 
 import ssgovern
@@ -18,7 +17,6 @@ from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2, native_pb2
-from ssgovern.wire.records import APPLY_VERSION_WITH_PURGES
 
 CLEAR = "password-in-clear"
 ITEM = "/api/v1/namespaces/prod/config/default/db"
@@ -128,8 +126,8 @@ def test_purging_needs_an_admin_and_is_audited() -> None:
     run_world(0, life)
 
 
-def test_purging_over_http(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Only an admin may, only once all nodes can, and the console forgets its cached diffs."""
+def test_purging_over_http() -> None:
+    """Only an admin may, and the console forgets its cached diffs."""
     site, admin = Guarded(), bearer("admin")
     site.front = HttpApp(site, pages=Console(site, lambda: 1_000, site.gate), gate=site.gate)
     site.publish(CLEAR, KEY)
@@ -138,9 +136,6 @@ def test_purging_over_http(monkeypatch: pytest.MonkeyPatch) -> None:
     # A page does not wait long for a diff, whose worker process must start first.
     assert any(CLEAR in site.ask(diff, headers=admin).text for _ in range(30))
     assert site.ask(f"{ITEM}/purge", "POST", headers=bearer("config-publisher")).status_code == 403
-    monkeypatch.setattr(Places, "apply_version", APPLY_VERSION_WITH_PURGES - 1)
-    assert "upgrade all" in site.ask(f"{ITEM}/purge", "POST", headers=admin).text
-    monkeypatch.undo()
     assert site.ask(f"{ITEM}/purge", "POST", headers=admin).json() == {"purged": 1, "oldest": 2}
     assert site.ask(f"{ITEM}?version=1", headers=admin).status_code == 404
     # An action in the console refreshes its list of versions, as a second's wait would.

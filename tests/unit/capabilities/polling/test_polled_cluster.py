@@ -10,7 +10,6 @@ import pytest
 from support.pollers import PolledCluster, Poller, ask, until, with_polled_cluster
 
 import ssgovern
-from ssgovern.capabilities.rules.quota import native
 from ssgovern.model import LogPosition, ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
 from ssgovern.sdk.client.operating.delivery import wait_for_delivery
@@ -182,13 +181,8 @@ def test_programs_outlive_their_node_and_spread_when_it_returns() -> None:
     with_polled_cluster(body, 3)
 
 
-@pytest.mark.parametrize("is_older", [False, True], ids=["primary", "primary of 0.8.0"])
-def test_programs_of_one_node_divide_a_limit(
-    is_older: bool, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_programs_of_one_node_divide_a_limit() -> None:
     """Their shares are equal, and add up to the whole."""
-    if is_older:
-        monkeypatch.setattr(native, "_holder_of", lambda _call: b"")
 
     async def body(cluster: PolledCluster) -> None:
         fleet = [await Poller(name, 1, "sold").catch_up() for name in "abcd"]

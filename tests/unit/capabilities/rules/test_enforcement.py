@@ -35,7 +35,7 @@ def client(name: str, host: str = "10.0.0.1", **fields: Any) -> Subscriber:
 
 
 def sdk(name: str, host: str = "10.0.0.1", *stated: str, **fields: Any) -> Subscriber:
-    return client(name, host, features=KNOWN_FEATURES, roles=stated, **fields)
+    return client(name, host, features=("is:sdk", *KNOWN_FEATURES), roles=stated, **fields)
 
 
 def guard(host: str, port: int, name: str = "orders") -> Subscriber:
@@ -458,7 +458,11 @@ def starter(name: str, *stated: str) -> Subscriber:
         (("call", "{balance: {warmup: 1m}}"), _FULL, "enforced"),
         (("route", "{fault: {delay: 1s}}"), KINDS, "not-enforced basic-mode"),
         (("route", "{mirror: {to: {version: b}}}"), _FULL, "not-enforced unsupported"),
-        (_BREAKER, (*_FULL, "beside:LoadBalancerClient:orders"), "partly-enforced unguarded-client"),
+        (
+            _BREAKER,
+            (*_FULL, "beside:LoadBalancerClient:orders"),
+            "partly-enforced unguarded-client",
+        ),
         (_BREAKER, (*_FULL, "beside:LoadBalancerClient:*"), "partly-enforced unguarded-client"),
         (_BREAKER, (*_FULL, "beside:LoadBalancerClient:other"), "enforced"),
         (("route", "{to: {version: b}}"), (*_FULL, "beside:LoadBalancerClient:*"), "enforced"),

@@ -104,8 +104,8 @@ REFUSED: dict[str, tuple[dict[str, Any], type[SsGovernError], str]] = {
         InvalidArgumentError,
         "copied data directory",
     ),
-    "newer": ({"formats": (2, 3)}, UnsupportedVersionError, "too new"),
-    "older": ({"formats": (0, 0)}, UnsupportedVersionError, "too old"),
+    "newer": ({"formats": (98, 99)}, UnsupportedVersionError, "too new"),
+    "older": ({"formats": (1, 9)}, UnsupportedVersionError, "older than .* or stop them all"),
     "name taken": ({"name": "node-1"}, InvalidArgumentError, "taken by node 1"),
     "no id": ({"node": NodeId(0)}, InvalidArgumentError, "at least 1"),
     "address taken": (
@@ -271,7 +271,7 @@ def test_a_newer_format_is_used_when_every_node_knows_it(make_cluster: MakeClust
     cluster.commit(controller.decide_pass(cluster.now_ms))
     assert cluster.state.settings.format_version == FORMAT_VERSION_MAX
     assert cluster.state.settings.apply_version == APPLY_VERSION
-    asked = replace(registration(cluster, TWO), formats=(1, 1))
+    asked = replace(registration(cluster, TWO), formats=(1, FORMAT_VERSION_MAX - 1))
     with pytest.raises(UnsupportedVersionError, match="too old"):
         decide_one(controller, asked, cluster.now_ms)
 

@@ -7,7 +7,7 @@ from itertools import groupby
 
 import pytest
 from fake_cluster import ClusterStage, Row, led_by
-from stage import Stage, connect, instance, key
+from stage import instance, key
 from support.waiting import now, until
 
 from ssgovern import Registration
@@ -18,7 +18,6 @@ from ssgovern.errors import (
     ShardUnavailableError,
     UnauthenticatedError,
     UnavailableError,
-    UnsupportedTypeError,
 )
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.sim.world.runtime import SimRuntime
@@ -367,26 +366,6 @@ def test_map_refreshes_are_rate_limited() -> None:
             assert cluster.count(MessageType.SHARD_MAP) - maps < 5.5 / 0.2 + 3
             for each in services:
                 assert len(await registry.get(each.service)) == 1
-
-    stage.play(program)
-
-
-def test_a_node_without_shard_maps_is_standalone() -> None:
-    """A node that predates shard maps is treated as standalone and gets no other newer requests."""
-    stage = Stage()
-    unknown = UnsupportedTypeError("type 51 is not known here")
-    stage.node.refusals[MessageType.SHARD_MAP] = [unknown] * 1000
-
-    async def program(runtime: SimRuntime) -> None:
-        async with connect(runtime) as registry, registry.subscribe_prefix("") as everything:
-            await registry.register_all([(f"s{number}", instance(number)) for number in range(5)])
-            stage.restart_node(down_s=1.0)
-            await asyncio.sleep(5.0)
-            assert len(await registry.services()) == 5
-            await until(lambda: everything.is_current)
-            assert len(everything.services) == 5
-            assert stage.node.count(MessageType.REGISTER) == 1
-            assert stage.node.count(MessageType.CLAIM) == 0
 
     stage.play(program)
 

@@ -9,7 +9,6 @@ from typing import cast
 import pytest
 
 from ssgovern.errors import (
-    HelloRequiredError,
     InvalidArgumentError,
     SsGovernError,
     UnavailableError,
@@ -63,7 +62,6 @@ def shown_to(far: Far, meant_for: int) -> str:
     """Return the credentials that a node presents to another node."""
     said = ChallengeResponder(
         lambda session_id, nonce, node: f"{session_id!r} {nonce!r} {node}",
-        lambda session_id: f"older {session_id!r}",
     )
     credential = Credential(said, b"s")
     return asyncio.run(credential.show(cast("Channel", far), meant_for, 1.0))
@@ -74,8 +72,3 @@ def test_a_node_answers_the_one_it_dialled() -> None:
     assert shown_to(Far(), 2) == shown_to(Far(), 0) == "b's' b'n' 2"
     with pytest.raises(UnavailableError, match="expected node 2 at n2:7420, but node 3 answered"):
         shown_to(Far(3), 2)
-
-
-def test_a_first_version_node_gets_legacy_credentials() -> None:
-    """A first-version node, which rejects challenge requests, is sent the legacy credentials."""
-    assert shown_to(Far(refusal=HelloRequiredError("say hello")), 2) == "older b's'"

@@ -10,30 +10,9 @@ from fake_cluster import ClusterStage, led_by
 from stage import Stage, connect, instance, key
 
 from ssgovern import Status
-from ssgovern.errors import NotFoundError, NotOwnerError, UnavailableError, UnsupportedTypeError
+from ssgovern.errors import NotFoundError, NotOwnerError, UnavailableError
 from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
-
-
-def test_a_node_that_is_older_is_named_at_once() -> None:
-    """A removal succeeds and immediately names a node too old to report its subscribers."""
-    stage = Stage()
-
-    async def program(runtime: SimRuntime) -> None:
-        async with connect(runtime) as registry:
-            registration = await registry.register("orders", host="10.0.0.1", port=1)
-            loop = asyncio.get_running_loop()
-            began_s = loop.time()
-            release = await registration.deregister(wait=True, timeout=20.0)
-            assert loop.time() - began_s < 1.0
-            assert release.removed
-            assert not release.complete
-            assert release.gone is not None
-            assert release.gone.unanswered == (1,)
-            with pytest.raises(UnsupportedTypeError):
-                await registry.subscribers("orders")
-
-    stage.play(program)
 
 
 def test_a_node_that_never_answers_costs_no_more_than_the_time_given() -> None:

@@ -100,14 +100,12 @@ def test_an_upgrade_and_a_rolling_change_of_settings_stay_good() -> None:
     reports = sound()
     reports[0].facts.settings["session.ttl_ms"] = "9000"
     reports[0].facts.settings["a.newer_key"] = "1"
-    older = pb.NodeFacts(status={"version": "0.4.0"})
-    reports[2] = pb.NodeReport(node_id=3, facts=older, is_older=True)
+    reports[2].facts.status.version = "0.9.0"
     health = health_of(reports)
     assert health.word == "good"
     assert [(each.check, each.detail) for each in health.findings] == [
-        ("settings-differ", "node 1: 9000; node 2: 5000"),
-        ("versions-differ", "nodes 1, 2: 1.0; node 3: 0.4.0"),
-        ("not-checked", ""),
+        ("settings-differ", "node 1: 9000; nodes 2, 3: 5000"),
+        ("versions-differ", "nodes 1, 2: 1.0; node 3: 0.9.0"),
     ]
 
 

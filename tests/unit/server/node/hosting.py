@@ -106,10 +106,6 @@ class FakeLinks:
         self.gate = asyncio.Event()
         self.gate.set()
         self.open = True
-        self.reading_runs: list[NodeId] = []
-
-    def accepts_runs(self, node: NodeId) -> bool:
-        return node in self.reading_runs
 
     def send(self, node: NodeId, type_: int, body: bytes) -> bool:
         if self.open:

@@ -91,9 +91,7 @@ def test_known_candidates_are_persisted() -> None:
     async def one(runtime: SimRuntime) -> None:
         disk = runtime.open_disk(DATA)
         made = await load_or_create(disk, NodeId(1), runtime, clustered=True)
-        noted = made._replace(
-            candidate=True, peers=peers, directories=directories, refuses_older=True
-        )
+        noted = made._replace(candidate=True, peers=peers, directories=directories)
         await change(disk, made, noted)
 
     async def again(runtime: SimRuntime) -> None:
@@ -102,7 +100,6 @@ def test_known_candidates_are_persisted() -> None:
 
     run_world(0, one, again)
     assert (found[0].peers, found[0].directories) == (peers, directories)
-    assert found[0].refuses_older
 
 
 def test_known_candidates() -> None:

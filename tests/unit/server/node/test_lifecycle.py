@@ -97,12 +97,10 @@ for each in found:
     components = [getattr(each, f.name) for f in dataclasses.fields(each) if f.default is None]
     for load in (*filter(None, components), *(load for load, _ in each.commands.values())):
         assert load() is not None
-from ssgovern.moved_modules import translated
-assert not [name for name in sys.modules if translated(name) != name], "it used an old path"
 """
     output = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=120)
     assert {name.removeprefix("ssgovern.") for name in output.split()} == {
-        *("version", "moved_modules", "errors", "components", "capability"),
+        *("version", "errors", "components", "capability"),
         *("capabilities", "protocols", "bridges", "server", "cli", "sim"),
         *("server.components", "cli.components", "sim.components"),
     }

@@ -45,7 +45,6 @@ def applied(node: Hosting) -> list[int]:
 
 async def follow(node: Hosting) -> None:
     """Make this node a replica of two shards that hold their first entry."""
-    node.links.reading_runs = [PEER]
     node.found()
     node.agree(s0=row(1, 2, primary=2), s1=row(1, 2, primary=2))
     for shard in BOTH:
@@ -56,7 +55,6 @@ async def follow(node: Hosting) -> None:
 
 async def lead(node: Hosting) -> None:
     """Make this node the primary of two shards; only one of their replicas accepts runs."""
-    node.links.reading_runs = [PEER]
     node.found()
     node.agree(s0=row(1, 2, 3), s1=row(1, 2, 3))
     for _ in range(2):
@@ -67,16 +65,16 @@ async def lead(node: Hosting) -> None:
     node.links.sent.clear()
 
 
-def test_a_batch_is_one_message_or_the_old_ones() -> None:
-    """A node that announced runs gets one message for all shards; an older node gets appends."""
+def test_a_batch_is_one_message_for_each_node() -> None:
+    """Each replica gets one message for all shards."""
 
     async def body(node: Hosting) -> None:
         await lead(node)
         asked = [node.propose("a", shard) for shard in BOTH]
         await settle()
-        [new], [old] = batches(node), batches(node, THIRD)
-        assert [each[:4] for each in new.runs] == [(SHARD, 1, 1, 1), (OTHER, 1, 1, 1)]
-        assert (new.messages, old.runs, len(old.messages)) == ([], [], 2)
+        [first], [second] = batches(node), batches(node, THIRD)
+        assert [each[:4] for each in first.runs] == [(SHARD, 1, 1, 1), (OTHER, 1, 1, 1)]
+        assert (first.messages, second.runs) == ([], first.runs)
         answer(node, PEER, *((shard, 1, 2, 1) for shard in BOTH))
         assert applied(node) == [1, 1]
         node.tell(*(Appended(shard, THIRD, 1, 1, 2, 1) for shard in BOTH))
@@ -196,7 +194,6 @@ def test_long_runs_are_split_over_frames() -> None:
     """No frame of several runs exceeds the target size, and their order is kept."""
 
     async def body(node: Hosting) -> None:
-        node.links.reading_runs = [PEER]
         entries = [ShardEntry(1, 2, bytes(limits.REPLICATION_BATCH_BYTES // 3))]
         runs = [((ShardId(shard), 1, 1, 1, entries), [PEER]) for shard in range(7)]
         Outbox(ME, node.links, lambda: 1).flush(runs)

@@ -122,7 +122,6 @@ def test_secrets_are_compared_in_constant_time() -> None:
     assert module.hmac is hmac
     names = Access.authenticate.__code__.co_names
     assert "compare_digest" in names
-    assert "compare_digest" in NodeTokens._check_older.__code__.co_names
     assert "hmac.compare_digest(expected, proof)" in inspect.getsource(NodeTokens.check)
 
 

@@ -10,11 +10,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from support.builders import instance
 
-from ssgovern.errors import InvalidArgumentError, LimitExceededError, UnsupportedTypeError
+from ssgovern.errors import InvalidArgumentError, LimitExceededError
 from ssgovern.model.health import parse_target
 from ssgovern.server.service.health import TargetPolicy, admit_checks
 from ssgovern.wire.pb import model_pb2
-from ssgovern.wire.records import APPLY_VERSION
 
 POLICY = TargetPolicy(["192.0.2.0/24", "*.svc.test", "db.test"])
 
@@ -23,9 +22,9 @@ def check(kind: int = model_pb2.CHECK_KIND_HTTP, **fields: Any) -> model_pb2.Che
     return model_pb2.Check(**{"id": "c", "kind": kind, "interval_ms": 1_000, **fields})
 
 
-def admitted(*checks: model_pb2.Check, apply_version: int = APPLY_VERSION) -> model_pb2.Check:
+def admitted(*checks: model_pb2.Check) -> model_pb2.Check:
     wanted = instance(host="10.0.0.1", checks=checks)
-    admit_checks(wanted, "::ffff:10.0.0.1", POLICY, apply_version)
+    admit_checks(wanted, "::ffff:10.0.0.1", POLICY)
     return wanted.checks[0]
 
 
@@ -95,12 +94,6 @@ def test_invalid_checks_are_rejected(checks: list[model_pb2.Check]) -> None:
         admitted(*checks)
 
 
-def test_checks_wait_for_every_node() -> None:
-    """Under an older apply version, a registration with checks is rejected."""
-    with pytest.raises(UnsupportedTypeError, match="upgrade all nodes"):
-        admitted(check(), apply_version=1)
-
-
 _PIECES = ["http://", "//", "10.0.0.1", "[::1]", "[", "]", ":", "80", "/", "?", "#", "@", "%", "."]
 
 
@@ -118,10 +111,10 @@ def test_a_local_client_may_probe_its_machine(is_one_machine: bool, origin: str)
     """Only a client on loopback gains the node's addresses, and any primary then permits them."""
     policy = TargetPolicy(is_one_machine=is_one_machine, is_own=lambda at: str(at) == "10.0.0.1")
     wanted = instance(host="10.0.0.1", checks=[check()])
-    admit_checks(wanted, "127.0.0.1", policy, APPLY_VERSION)
+    admit_checks(wanted, "127.0.0.1", policy)
     assert wanted.checks[0].origin == origin
     primary = policy if is_one_machine else TargetPolicy(is_one_machine=False)
-    admit_checks(wanted, None, primary, APPLY_VERSION)
+    admit_checks(wanted, None, primary)
     for host, client in (("10.0.0.2", "127.0.0.1"), ("10.0.0.1", "10.0.0.2")):
         with pytest.raises(InvalidArgumentError, match="allowed_networks"):
-            admit_checks(instance(host=host, checks=[check()]), client, policy, APPLY_VERSION)
+            admit_checks(instance(host=host, checks=[check()]), client, policy)

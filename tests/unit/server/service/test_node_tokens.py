@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import hmac
-
 import pytest
 
 from ssgovern.errors import UnauthenticatedError
@@ -28,13 +26,6 @@ def of_node(number: int, *keys: bytes) -> tuple[Access, NodeTokens, Keys]:
     held = Keys(*(keys or (b"key",)))
     nodes = NodeTokens(number, held, lambda count: b"r" * count)
     return Access(lambda: 0, nodes, required=True), nodes, held
-
-
-def of_first_version(session_id: bytes, key: bytes = b"key") -> str:
-    """Return the token that nodes of version 0.1.0 present."""
-    return (
-        "ssg_node_" + hmac.digest(key, b"ss-govern session of a node" + session_id, "sha256").hex()
-    )
 
 
 def test_a_node_is_known_by_its_answer() -> None:
@@ -65,9 +56,8 @@ def test_a_replayed_token_is_rejected() -> None:
 
 @pytest.mark.parametrize("text", ["", "_", "1_", "x_y", "1_x", "99999999999_x", "\u0661_x", "-1_x"])
 def test_malformed_node_tokens_are_rejected(text: str) -> None:
-    """A malformed node token is rejected, even while old-style tokens are accepted."""
-    access, nodes, _ = of_node(2)
-    nodes.accepts_older = lambda: True
+    """A malformed node token is rejected."""
+    access, _, _ = of_node(2)
     with pytest.raises(UnauthenticatedError):
         access.authenticate(f"ssg_node_{text}", MINE, NONCE)
 
@@ -79,26 +69,6 @@ def test_another_node_may_not_be_named() -> None:
     answer = one.answer(MINE, NONCE, 2).replace("ssg_node_1_", "ssg_node_3_")
     with pytest.raises(UnauthenticatedError):
         access.authenticate(answer, MINE, NONCE)
-
-
-def test_the_first_version_is_known_until_all_are_newer() -> None:
-    """Tokens of version 0.1.0 stop working, even on open connections, once all nodes upgrade."""
-    access, nodes, _ = of_node(2)
-    nodes.accepts_older = lambda: True
-    told: list[Principal] = []
-    access.listeners.append(told.extend)
-    principal = access.authenticate(of_first_version(MINE), MINE)
-    assert principal is not None
-    assert nodes.older(MINE) == of_first_version(MINE)
-    access.expire_tokens()
-    assert not told
-    nodes.accepts_older = lambda: False
-    access.expire_tokens()
-    assert told == [principal]
-    assert principal.refusal
-    assert nodes.older(MINE) == ""
-    with pytest.raises(UnauthenticatedError):
-        access.authenticate(of_first_version(MINE), MINE)
 
 
 @pytest.mark.parametrize(

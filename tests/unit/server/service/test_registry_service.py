@@ -15,6 +15,7 @@ from ssgovern.errors import (
     LimitExceededError,
     OverloadedError,
     SsGovernError,
+    UnsupportedVersionError,
 )
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.server.service import validation
@@ -50,13 +51,16 @@ def test_node_owned_fields_are_ignored_from_clients() -> None:
     assert model_pb2.Instance.FromString(said.instance) == instance("a")
 
 
-def test_an_older_sdk_rejoins_as_an_owner(rig: Rig) -> None:
-    """An older SDK that re-registers with the condition `none` joins an existing owner."""
+def test_an_sdk_rejoins_as_an_owner_unless_it_is_too_old(rig: Rig) -> None:
+    """One that cannot ask to join an existing owner would silently lose its instance."""
     stayed, _, _ = rig.hello("a", Wire("1"))
     back, _, _ = rig.hello("b", Wire("2"))
     register(rig, stayed, "i")
     again = request_of(instance("i"))
     again.registrations[0].condition.none = True
+    with pytest.raises(UnsupportedVersionError, match="this SDK is too old: upgrade"):
+        rig.register(back, again, Answer())
+    again.registrations[0].condition.or_joins = True
     answer = Answer()
     rig.register(back, again, answer)
     rig.commit()

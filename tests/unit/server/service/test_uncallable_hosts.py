@@ -17,7 +17,7 @@ from ssgovern.wire.pb import model_pb2, native_pb2
 
 
 def register(rig: Rig, session: ServerSession, host: str, *, restored: bool = False) -> Answer:
-    condition = native_pb2.Condition(none=True) if restored else None
+    condition = native_pb2.Condition(none=True, or_joins=True) if restored else None
     request = native_pb2.RegisterRequest()
     request.registrations.add(
         service=key_to_wire(ORDERS), instance=instance("a", host=host), condition=condition
@@ -42,10 +42,10 @@ def test_a_new_instance_needs_a_host_that_can_be_called(rig: Rig) -> None:
     assert host_there(rig) == "2001:db8::1"
 
 
-def test_an_older_client_may_restore_an_uncallable_host(
+def test_a_returning_client_may_restore_an_uncallable_host(
     rig: Rig, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """An older client can restore and re-register an uncallable host, with one warning."""
+    """A client that reconnects can restore and re-register an uncallable host, with one warning."""
     session, _, _ = rig.hello("a", Wire("1"))
     with caplog.at_level(logging.WARNING, "ssgovern.service"):
         register(rig, session, "0.0.0.0", restored=True)

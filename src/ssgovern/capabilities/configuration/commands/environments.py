@@ -34,7 +34,6 @@ from ssgovern.errors import (
     InvalidArgumentError,
     NotFoundError,
     RevisionConflictError,
-    UnsupportedTypeError,
 )
 from ssgovern.sdk.client.capability import in_namespace
 from ssgovern.sdk.client.registry import Registry
@@ -136,10 +135,7 @@ def _place(registry: Registry, namespace: str, group: str, name: str) -> compari
 async def _labels(registry: Registry, source: Target, target: Target) -> tuple[str, str]:
     if source.namespace == target.namespace:
         return "the source", "the destination"
-    try:
-        names = await namespace_names(registry)
-    except UnsupportedTypeError:
-        return source.namespace, target.namespace
+    names = await namespace_names(registry)
     return names.label(source.namespace), names.label(target.namespace)
 
 

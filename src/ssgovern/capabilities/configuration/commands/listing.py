@@ -93,7 +93,6 @@ def _show_search(
 ) -> int:
     """Print the matches, how many items were searched, and which were not."""
     matches = [(group, each) for group, each in searched if each.line]
-    # Secrets are taken from the listing, because a node of 0.2 does not report them.
     left_out = [(group, each.name, "secret") for group, each in listed if each.version.secret]
     left_out += [
         (group, each.name, "binary") for group, each in searched if each.left_out == "binary"

@@ -345,7 +345,7 @@ class ItemSync:
 
 
 def _completed(wanted: DesiredItem, present: ConfigVersion | None) -> DesiredItem:
-    """Fill in the unstated type, description and labels, which a node of 0.2 would not keep."""
+    """Fill in the unstated type, description and labels from the present version."""
     if present is None:
         return wanted
     return wanted._replace(

@@ -99,7 +99,7 @@ def _removed(before: Sequence[Rule], after: Sequence[Rule]) -> list[str]:
 
 
 def _differs(stored: StoredDocument, checked: CheckedDocument) -> bool:
-    # An older node compiled `{name:path}` as plain text, so the same text can have a new meaning.
+    # A stored document may have compiled `{name:path}` as plain text, unlike the same text today.
     return stored.text.strip() != checked.text.strip() or stored.document != checked.document
 
 

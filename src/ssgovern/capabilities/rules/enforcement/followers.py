@@ -57,8 +57,7 @@ async def unable_clients(
     found = [
         OutdatedClient(each, f"it does not know {', '.join(sorted(unknown))}")
         for each in following
-        # Skip a client that reports no features. It either reads the item as plain text, or is
-        # connected to an older node.
+        # Skip a client that reports no features. It reads the item as plain text.
         if each.features and (unknown := needed - {*each.features})
     ]
     found += [

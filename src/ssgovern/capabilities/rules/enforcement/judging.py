@@ -171,6 +171,8 @@ def _of_follower(
     client: Subscriber, alone: RuleDocument, evidence: ServiceEvidence
 ) -> ProcessStatus:
     [rule], name = alone.rules, name_of(client)
+    if not reports.enforcers_of(client.features):
+        return ProcessStatus(name, "unsupported-release")
     unknown = features_of(alone) - {*client.features}
     # An older starter reads the rest of such a rule, while an older SDK rejects all of it.
     if unknown and not (unknown == {MARKS} and _is_poller(client)):

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Literal, NamedTuple
 
 from ssgovern.bilingual import Text
+from ssgovern.version import PREVIOUS_RELEASE
 
 Enforcement = Literal["enforced", "partly-enforced", "not-enforced", "overridden", "unknown"]
 
@@ -84,6 +85,14 @@ CAUSES = {
             "If that is not the name of a service, match by `headers` or `ip`",
             "如果它不是服务名，请改用 `headers` 或 `ip` 匹配",
         ),
+    ),
+    "unsupported-release": ShortfallCause(
+        "not-enforced",
+        Text(
+            f"its ss-govern is older than {PREVIOUS_RELEASE}, and these nodes do not support it",
+            f"它的 ss-govern 早于 {PREVIOUS_RELEASE}，这些节点不支持它",
+        ),
+        Text("Upgrade its ss-govern", "请升级它的 ss-govern"),
     ),
     "overridden": ShortfallCause(
         "overridden",

@@ -63,7 +63,7 @@ class QuotaService:
                     limit, session, report.demand, report.held, now_s, took_over_s
                 )
                 self.answers["share" if grant.holders else "no-room"] += 1
-            response.grants.add(**grant._asdict(), legacy_holders=min(1, grant.holders))
+            response.grants.add(**grant._asdict())
         return response
 
     def take(

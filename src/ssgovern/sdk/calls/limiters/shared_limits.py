@@ -194,8 +194,6 @@ class SharedLimits:
                 request.reports.add(limit=name, **bucket.report(sent_s)._asdict())
         response = await self._request("share", request, quota_pb2.SharesResponse)
         grants = [] if response is None else response.grants[:]
-        for each in grants:
-            each.holders = each.holders or each.legacy_holders
         with self.lock:
             now_s = self.now_s()
             for index, (_, bucket) in enumerate(batch):

@@ -244,8 +244,8 @@ class RuleFeed:
         follower = self._followers.get(self.service.service)
         if follower is None:
             return 0
-        # Read the revisions from both the versions and the companions. Neither is enough alone: an
-        # older node sends no companions, and a deleted document has no version.
+        # Read the revisions from both the versions and the companions. A deleted document has no
+        # version.
         needed = [each.service_revision for each in follower.versions.values()]
         for view in follower.views:
             needed += () if view.companions is None else view.companions.needed.values()

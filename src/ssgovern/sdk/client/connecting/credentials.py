@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.errors import HelloRequiredError, InvalidArgumentError, UnavailableError
+from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.client import arguments
 from ssgovern.text import decode_text
@@ -43,8 +43,6 @@ class ChallengeResponder(NamedTuple):
 
     answer: Callable[[bytes, bytes, int], str]
     """Called with the session id, the challenge and the id of the challenging node."""
-    older: Callable[[bytes], str]
-    """Called instead of `answer`, with the session id, if the node is too old for challenges."""
 
 
 TokenSource = str | Callable[[bytes], str] | ChallengeResponder
@@ -103,10 +101,7 @@ class Credential:
         self, source: ChallengeResponder, channel: Channel, expected_node: int, deadline: float
     ) -> str:
         request = encode(native_pb2.ChallengeRequest())
-        try:
-            body = await channel.send_request(MessageType.CHALLENGE, request, deadline)
-        except HelloRequiredError:
-            return source.older(self._session_id)
+        body = await channel.send_request(MessageType.CHALLENGE, request, deadline)
         challenge = decode(native_pb2.ChallengeResponse, body)
         if expected_node not in (0, challenge.node_id):
             raise UnavailableError(

@@ -16,7 +16,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from contextlib import suppress
 from contextvars import Context
 from typing import Protocol, TypeVar
 
@@ -30,7 +29,6 @@ from ssgovern.errors import (
     RemoteProtocolError,
     SsGovernError,
     UnavailableError,
-    UnsupportedTypeError,
 )
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
@@ -530,9 +528,7 @@ class NodeLinks:
             again = native_pb2.HelloRequest(session_id=self._hello_request.session_id, token=token)
             deadline = asyncio.get_running_loop().time() + HELLO_TIMEOUT_S
             try:
-                # A node before 0.8 receives the new token only with the next connection.
-                with suppress(UnsupportedTypeError):
-                    await channel.send_request(MessageType.HELLO, encode(again), deadline)
+                await channel.send_request(MessageType.HELLO, encode(again), deadline)
             except SsGovernError as error:
                 if channel.is_open:
                     text = "the new token in %s was not accepted, so the old one stays in use: %s"

@@ -23,7 +23,6 @@ from ssgovern.errors import (
     SsGovernError,
     UnauthenticatedError,
     UnavailableError,
-    UnsupportedTypeError,
 )
 from ssgovern.model import LogPosition, NodeId, ServiceKey, shard_of
 from ssgovern.runtime import Runtime
@@ -208,11 +207,7 @@ class Nodes:
         while True:
             request = native_pb2.ShardMapRequest(known_version=known, follow=follow)
             deadline = asyncio.get_running_loop().time() + timeout_s
-            try:
-                body = await channel.request(MessageType.SHARD_MAP, encode(request), deadline)
-            except UnsupportedTypeError:
-                self._assume_single(link)
-                return
+            body = await channel.request(MessageType.SHARD_MAP, encode(request), deadline)
             link.follows = link.follows or follow
             update = decode_or_fail(channel, native_pb2.ShardMapUpdate, body)
             if not update.rows and not known and not self.map.version:

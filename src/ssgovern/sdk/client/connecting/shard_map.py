@@ -112,7 +112,7 @@ class ClientMap:
     def assume_single(self, node_id: NodeId, name: str, address: Address) -> MapChange:
         """Assign all shards to one node.
 
-        This is used when that node has no shard map, or is too old to send one.
+        This is used when that node has no shard map.
         """
         node = MapNode(node_id, name, address, "", live=True)
         row = ShardRoute(0, node_id, (node_id,), (node_id,))

@@ -80,10 +80,7 @@ class AccessAdministration:
         return {each.id: each.note for each in response.state.tokens}
 
     async def for_backup(self) -> native_pb2.AccessResponse:
-        """Like `show`, but include the hashes of passwords and tokens.
-
-        An older node omits the hashes, and leaves `for_backup` unset in its response.
-        """
+        """Like `show`, but include the hashes of passwords and tokens."""
         question = native_pb2.AccessQuestion(for_backup=True)
         return await self._ask(native_pb2.AccessRequest(question=question), repeatable=True)
 

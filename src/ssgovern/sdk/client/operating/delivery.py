@@ -20,7 +20,6 @@ from dataclasses import dataclass, field
 from ssgovern import limits
 from ssgovern.errors import (
     DeadlineExceededError,
-    ErrorCode,
     Retry,
     SsGovernError,
     UnavailableError,
@@ -163,9 +162,7 @@ async def wait_for_delivery(
             return delivery
         if on_progress is not None:
             on_progress(delivery)
-        older = answers.failed and all(map(_is_older, answers.failed.values()))
-        only_older = older and all(each.applied for each in answers.responses.values())
-        if only_older or ended_s + PAUSE_S + MARGIN_S >= deadline:
+        if ended_s + PAUSE_S + MARGIN_S >= deadline:
             return delivery
         if answers.failed or not answers.responses or delivery.rejected_total:
             await asyncio.sleep(PAUSE_S)
@@ -261,15 +258,7 @@ def _delivery(
     )
 
 
-def _is_older(error: SsGovernError) -> bool:
-    return error.code is ErrorCode.UNSUPPORTED_TYPE
-
-
 def _raise_if_refused(error: SsGovernError) -> None:
     """Raise `error` if it is permanent: neither a retry nor asking another node would help."""
-    if (
-        error.retry is Retry.NEVER
-        and not _is_older(error)
-        and not isinstance(error, DeadlineExceededError)
-    ):
+    if error.retry is Retry.NEVER and not isinstance(error, DeadlineExceededError):
         raise error

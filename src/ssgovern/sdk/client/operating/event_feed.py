@@ -23,7 +23,6 @@ from ssgovern.errors import (
     PermissionDeniedError,
     SsGovernError,
     UnauthenticatedError,
-    UnsupportedTypeError,
 )
 from ssgovern.model import ORIGIN, NodeId
 from ssgovern.runtime.tasks import TaskGroup
@@ -45,7 +44,6 @@ _logger = logging.getLogger("ssgovern.client")
 WAIT_MS = 10_000
 ANSWER_MARGIN_S = 5.0
 OPEN_TIMEOUT_S = 10.0
-UNSUPPORTED_PAUSE_S = 60.0
 CHECK_INTERVAL_S = 1.0
 """The interval between checks for new nodes, and the pause after a failure."""
 REFUSED = (InvalidArgumentError, PermissionDeniedError, UnauthenticatedError)
@@ -220,9 +218,6 @@ class EventFeed:
                     )
                 except ClosedError:
                     raise
-                except UnsupportedTypeError:
-                    _logger.info("node %d does not support events", node)
-                    await asyncio.sleep(UNSUPPORTED_PAUSE_S)
                 except SsGovernError as error:
                     _logger.debug("polling node %d for events failed: %s", node, error)
                     if isinstance(error, REFUSED):

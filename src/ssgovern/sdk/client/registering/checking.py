@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import replace
 
-from ssgovern.errors import InvalidArgumentError, SsGovernError, UnsupportedTypeError
+from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.health import (
     CheckKind,
@@ -15,7 +15,6 @@ from ssgovern.model.health import (
     full_target,
     parse_target,
     validate_checks,
-    why_checks_wait,
 )
 from ssgovern.model.hosts import Address, address_in, without_brackets
 from ssgovern.sdk.client import arguments
@@ -69,8 +68,7 @@ async def refused_checks(
     """Ask a node to validate the instances' health checks, and return the errors.
 
     Each error's key is the index of its instance in `wanted`. The validation cannot be left to the
-    registration itself, for two reasons: an older node would silently ignore the checks in it, and
-    no node resolves host names during a registration.
+    registration itself, because no node resolves host names during a registration.
     """
     errors: dict[int, SsGovernError] = {}
     accepted: set[tuple[str, ...]] = set()
@@ -81,8 +79,6 @@ async def refused_checks(
         kind, answer = MessageType.CAPABILITY, native_pb2.RegisterResponse
         try:
             await session.call(kind, request, answer, deadline, repeatable=True, key=key)
-        except UnsupportedTypeError:
-            errors[index] = why_checks_wait()
         except SsGovernError as error:
             errors[index] = error
         else:

@@ -1,7 +1,4 @@
-"""The words with which clients report their kind and their features, and what follows from them.
-
-A proxy also reports `no-NAME` for each of its gaps, because older nodes and commands read those.
-"""
+"""The words with which clients report their kind and their features, and what follows from them."""
 
 from __future__ import annotations
 
@@ -74,8 +71,7 @@ def reported_by(kind: ProxyKind, *, serves: str = "") -> tuple[str, ...]:
     receives; it applies the callee's limits of that service alone.
     """
     sides = [*_sides(serves), *["at-gateway"] * (kind == "gateway")]
-    gaps = (f"no-{gap.name}" for gap in _KINDS[_PROXIES[kind]].gaps)
-    return (_PROXIES[kind], *KNOWN_FEATURES, *sides, *gaps)
+    return (_PROXIES[kind], *KNOWN_FEATURES, *sides)
 
 
 def reported_by_poller(stated: Collection[str], *, serves: str = "") -> tuple[str, ...]:
@@ -109,14 +105,13 @@ def lacks_fallback(reported: Collection[str], name: str) -> bool:
 
 
 def enforcers_of(reported: Collection[str]) -> list[Enforcer]:
-    """Return what a client that follows rules is. An agent may serve both Envoy and gRPC."""
+    """Return what a client that follows rules is. An agent may serve both Envoy and gRPC.
+
+    The result is empty for a client that is too old to state its kind.
+    """
     if FULL in reported:
         return [STARTER]
-    if stated := [each for word, each in _KINDS.items() if word in reported]:
-        return stated
-    # A client of 0.5.0 or older does not state its kind.
-    signs = {POLLER: BASIC_STARTER, "no-adaptive": ENVOY, "no-limit": GRPC}
-    return [each for word, each in signs.items() if word in reported] or [SDK]
+    return [each for word, each in _KINDS.items() if word in reported]
 
 
 def values_of(name: str, reported: Collection[str]) -> list[str]:

@@ -30,8 +30,6 @@ LIFE_MS = 5 * 3_600_000
 """The life of a ticket, as in Nacos."""
 LIFE_MS_MAX = LIFE_MS + 600_000
 """Allows for a node whose clock is ahead of this node's."""
-NO_KEY = b""
-"""Stands for the signature of version 0.2, which anybody who holds a backup can compute."""
 
 _INVALID = "the log-in has expired or is not valid here: log in again"
 _TOKEN = re.compile(rf"{TOKEN_PREFIX}_([0-9a-f]{{1,64}})_([0-9a-f]{{64}})")
@@ -62,12 +60,9 @@ class Tickets:
         wall_ms: Callable[[], int],
         current: Keys,
         accepted: Keys,
-        can_seal: Callable[[], bool] = lambda: True,
         *,
         has_imported_users: bool = False,
     ) -> None:
-        """`can_seal` returns whether every node of the cluster can open a sealed token."""
-        self._can_seal = can_seal
         self._has_imported_users = has_imported_users
         self._access = access
         self._wall_ms = wall_ms
@@ -76,7 +71,6 @@ class Tickets:
 
     def hash_of(self, user: str) -> str:
         """Return the password hash of a user who may log in at this port, or ""."""
-        # An imported hash lacks its stored prefix here, so older nodes reject what it signs.
         imported = self._access.imported_hash(user) if self._has_imported_users else ""
         return imported or self._access.password_hash(user)
 
@@ -117,7 +111,7 @@ class Tickets:
     def seal(self, token: str, ttl_ms: int) -> str:
         """Return a ticket that stands for a token, or the token itself if it cannot be sealed."""
         parts = _TOKEN.fullmatch(token)
-        if parts is None or not self._can_seal():
+        if parts is None:
             return token
         id_, secret = parts.groups()
         claim = f"{SEALED_PREFIX}{id_}.{self._wall_ms() + ttl_ms}"
@@ -162,5 +156,5 @@ def _is_signed(ticket: str, hashed: str, *keys: bytes) -> bool:
 
 
 def _signature(key: bytes, hashed: str, claim: str) -> str:
-    of_user = hashed.encode() if key == NO_KEY else hmac.digest(key, hashed.encode(), "sha256")
+    of_user = hmac.digest(key, hashed.encode(), "sha256")
     return hmac.digest(of_user, claim.encode(), "sha256").hex()

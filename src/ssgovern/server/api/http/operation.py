@@ -89,9 +89,7 @@ class Operation:
     errors: tuple[ErrorCode, ...] = ()
     method: Literal["GET", "PUT", "POST", "PATCH", "DELETE"] = "GET"
     action: str = UNSTATED
-    """The right that a caller needs. Only an extension for 0.5.0 or older may state neither this
-    nor `guards`.
-    """
+    """The right that a caller needs. An operation must state either this or `guards`."""
     action_as_owner: str | None = None
     """The permission required instead of `action` if the request carries a lease."""
     body: type[parameters.Ask] | None = None

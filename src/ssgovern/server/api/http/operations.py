@@ -6,10 +6,10 @@ Capabilities contribute their own operations.
 
 from __future__ import annotations
 
-import logging
 from dataclasses import replace
 
 from ssgovern.components import with_component
+from ssgovern.errors import ConfigError
 from ssgovern.server.api.http import bodies, parameters
 from ssgovern.server.api.http.endpoints import activity, cluster
 from ssgovern.server.api.http.operation import COMMANDING, FORWARDED, PREFIX, UNSTATED, Operation
@@ -152,13 +152,9 @@ def _with_right(operation: Operation) -> Operation:
         if "Lease" in operation.headers:
             return replace(operation, action=action, action_as_owner=next(iter(others), None))
         return replace(operation, action=action, other_action=next(iter(others), None))
-    if operation.action != UNSTATED:
-        return operation
-    lack = f"the HTTP operation {operation.id} does not state its right with `action`"
-    assert not getattr(operation.handle, "__module__", "").startswith("ssgovern."), lack
-    if operation.method != "GET":
-        logging.getLogger("ssgovern.http").warning("%s, so every reader may use it", lack)
-    return replace(operation, action="read")
+    if operation.action == UNSTATED:
+        raise ConfigError(f"the HTTP operation {operation.id} must state its right with `action`")
+    return operation
 
 
 _OF_CAPABILITIES = (

@@ -76,14 +76,12 @@ def know_nodes(access: Access, me: PeerIdentity, secrets: ClusterSecrets) -> Non
             marks=secrets.marks,
             file=secrets.file,
             fault=secrets.fault,
-            accepts_older=me.accepts_older,
         )
 
     secrets.on_change = on_change
     access.describe_secrets = describe
     assert access.nodes is not None, "`open_access` gives them to every node"
     access.nodes.are_unprovable = not secrets.accepted
-    access.nodes.accepts_older = lambda: me.accepts_older
 
 
 async def command(

@@ -1,7 +1,7 @@
 """The keys that sign log-in tickets, and the file `ticket-keys`, which no backup contains.
 
 The current keys follow from the cluster secret, so all nodes agree on them; a node without a secret
-makes its own. While a cluster has nodes of version 0.2, tickets are signed as those nodes expect.
+makes its own.
 
 Invariant: a key that is no longer current is accepted until its last ticket has expired, also after
 a restart, because most Nacos clients do not log in again when a ticket is rejected (ADR 36).
@@ -19,7 +19,7 @@ from functools import lru_cache
 from ssgovern.core.storage.files import create_durably
 from ssgovern.errors import ConfigError, DiskFullError
 from ssgovern.runtime import Disk, Runtime
-from ssgovern.server.api.foreign.tickets import LIFE_MS_MAX, NO_KEY
+from ssgovern.server.api.foreign.tickets import LIFE_MS_MAX
 
 log = logging.getLogger("ssgovern.node")
 
@@ -38,39 +38,30 @@ class TicketKeys:
         disk: Disk,
         runtime: Runtime,
         secrets: Callable[[], Sequence[bytes]],
-        has_older_nodes: Callable[[], bool | None],
-        upgraded_at_ms: int,
     ) -> None:
-        """Load the keys. Raises ConfigError.
-
-        `has_older_nodes` returns None while this node's metadata may be stale. `upgraded_at_ms` is
-        when the directory was taken over from version 0.2, or 0.
-        """
+        """Load the keys. Raises ConfigError."""
         self._disk = disk
         self._wall_ms = runtime.wall_ms
         self._secrets = secrets
-        self._has_older_nodes = has_older_nodes
         own, self._until_ms = _load(disk)
         self._saved = dict(self._until_ms)
         self._own = own or runtime.random_bytes(_KEY_BYTES)
         self._is_full = False
-        if upgraded_at_ms:
-            self._until_ms.setdefault(NO_KEY, upgraded_at_ms + LIFE_MS_MAX)
 
-    def current(self) -> Sequence[bytes]:
+    def current(self) -> list[bytes]:
         """Return the keys with which to sign."""
-        return [NO_KEY] if self._is_mixed() else self._of_secrets()
+        return list(map(_key_of, self._secrets())) or [self._own]
 
-    def accepted(self, *, also_older: bool) -> Sequence[bytes]:
-        """Return the keys that a valid ticket may have; with `also_older`, `NO_KEY` may be one."""
-        keys = self._in_use()
+    def accepted(self) -> Sequence[bytes]:
+        """Return the keys that a valid ticket may have."""
+        keys = self.current()
         for key, end in self._until_ms.items():
             if key not in keys and (end == _CURRENT or self._wall_ms() < end):
                 keys.append(key)
-        return keys if also_older else [key for key in keys if key != NO_KEY]
+        return keys
 
     async def run(self) -> None:
-        """Follow changes of the secret and the end of an upgrade, until cancelled."""
+        """Follow changes of the secret, until cancelled."""
         while True:
             await asyncio.sleep(_POLL_S)
             await self.refresh()
@@ -82,7 +73,7 @@ class TicketKeys:
             key: now_ms + LIFE_MS_MAX if end == _CURRENT else end
             for key, end in self._until_ms.items()
             if end == _CURRENT or now_ms < end
-        } | dict.fromkeys(self._in_use(), _CURRENT)
+        } | dict.fromkeys(self.current(), _CURRENT)
         if self._until_ms == self._saved:
             return
         until_ms = {key.hex(): end for key, end in self._until_ms.items()}
@@ -95,17 +86,6 @@ class TicketKeys:
             self._is_full = True
         else:
             self._saved, self._is_full = self._until_ms, False
-
-    def _in_use(self) -> list[bytes]:
-        # A node that learns of the upgrade's end before this one already signs with the secret.
-        return [*self._of_secrets(), NO_KEY] if self._is_mixed() else self._of_secrets()
-
-    def _of_secrets(self) -> list[bytes]:
-        return list(map(_key_of, self._secrets())) or [self._own]
-
-    def _is_mixed(self) -> bool:
-        is_mixed = self._has_older_nodes()
-        return self._until_ms.get(NO_KEY) == _CURRENT if is_mixed is None else is_mixed
 
 
 @lru_cache(maxsize=8)
@@ -120,6 +100,8 @@ def _load(disk: Disk) -> tuple[bytes, dict[bytes, int]]:
     try:
         fields = json.loads(disk.read(FILE))
         until_ms = {bytes.fromhex(key): int(end) for key, end in fields["until_ms"].items()}
+        # A stored file may list the empty key, with which anybody could sign.
+        until_ms.pop(b"", None)
         return bytes.fromhex(fields["own"]), until_ms
     except (ValueError, KeyError, TypeError, AttributeError):
         raise ConfigError(

@@ -12,7 +12,7 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 
-from ssgovern.errors import SsGovernError, UnsupportedTypeError
+from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId
 from ssgovern.sdk.client.operating.administration import status_from_wire
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
@@ -32,7 +32,7 @@ _ANSWER_MS = 4_000
 _THOROUGH_ANSWER_MS = 10_000
 _FRESH_S = 0.5
 _STALE_S = 60.0
-_PUBLIC = ("versions-differ", "not-checked")
+_PUBLIC = ("versions-differ",)
 
 Status = Callable[[native_pb2.ClusterStatusRequest], native_pb2.ClusterStatusResponse]
 
@@ -143,7 +143,7 @@ class HealthMonitor:
             return pb.NodeReport(node_id=node, facts=await self.facts(request))
         timeout_ms = _THOROUGH_ANSWER_MS if request.depth else _ANSWER_MS
         # The first request opens the connection, whose delay would widen the bounds of the clock.
-        status = await self._client.ask(
+        await self._client.ask(
             node,
             MessageType.STATUS,
             native_pb2.StatusRequest(),
@@ -151,12 +151,9 @@ class HealthMonitor:
             timeout_ms=_ANSWER_MS,
         )
         sent_ms = self._own.wall_ms()
-        try:
-            facts = await self._client.ask(
-                node, MessageType.NODE_FACTS, request, pb.NodeFacts, timeout_ms=timeout_ms
-            )
-        except UnsupportedTypeError:
-            return pb.NodeReport(node_id=node, facts=pb.NodeFacts(status=status), is_older=True)
+        facts = await self._client.ask(
+            node, MessageType.NODE_FACTS, request, pb.NodeFacts, timeout_ms=timeout_ms
+        )
         return pb.NodeReport(
             node_id=node,
             facts=facts,

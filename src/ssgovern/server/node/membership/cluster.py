@@ -184,7 +184,6 @@ class ClusterMembership:
             secrets=self._secrets.accepted,
             cluster_id=self.identity.cluster_id if self.identity.clustered else b"",
             single_node_cluster_id=b"" if self.identity.clustered else self.identity.cluster_id,
-            accepts_older=not self.identity.refuses_older,
         )
 
     def _member_driver(self) -> MemberDriver:
@@ -345,11 +344,6 @@ class ClusterMembership:
             self._group.create_task(self._join(cluster_id), name="join")
         if change.nodes_changed:
             self._dial()
-            if self._me.accepts_older and not self.metadata.state.settings.accepts_older:
-                self._me.accepts_older = False
-                self._group.create_task(
-                    self._update_identity(refuses_older=True), name="refuses-older"
-                )
         self._host.on_rows_changed(change.shards)
         self._server.push_map()
         self._check_voted_out()

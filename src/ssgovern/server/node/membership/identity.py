@@ -7,14 +7,13 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable, Mapping
-from contextlib import suppress
 from typing import Any, NamedTuple
 
 from ssgovern import limits
 from ssgovern.core.controller.rows import first_epoch
 from ssgovern.core.controller.state import NodeRow
 from ssgovern.core.storage.files import create_durably, pin_names
-from ssgovern.errors import ConfigError, CorruptionError, DiskFullError
+from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import NodeId
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.server.node.offline.markers import check_finished
@@ -52,17 +51,6 @@ class Identity(NamedTuple):
 
     See `rows.first_epoch`.
     """
-    refuses_older: bool = False
-    """Whether to reject the legacy peer handshake. Set once all nodes have been upgraded.
-
-    Stored here so that it applies even before the metadata log is replayed.
-    """
-    upgraded_at_ms: int | None = 0
-    """When this directory of version 0.2 or older was first opened by a newer one.
-
-    It is None before that, and 0 if a newer version made the directory. For a few hours afterwards,
-    the node accepts the log-in tickets of the older version.
-    """
 
     @property
     def is_member(self) -> bool:
@@ -85,11 +73,6 @@ async def load_or_create(
     if FILE in disk.names():
         identity = _parse(disk.read(FILE))
         check_ours(identity, node_id, clustered=clustered)
-        if identity.upgraded_at_ms is None:
-            identity = identity._replace(upgraded_at_ms=runtime.wall_ms())
-            # A node must start on a full disk; the next start tries again.
-            with suppress(DiskFullError):
-                await _write(disk, identity)
         return identity
     cluster_id = b"" if clustered else runtime.random_bytes(_ID_BYTES)
     identity = Identity(
@@ -184,9 +167,11 @@ async def _write(disk: Disk, identity: Identity) -> None:
         "cluster_id": identity.cluster_id.hex(),
         "node_id": identity.node_id,
         "node_uuid": identity.node_uuid.hex(),
-        "upgraded_at_ms": identity.upgraded_at_ms,
+        # After a rollback, the previous release accepts weaker proofs unless it finds these.
+        "upgraded_at_ms": 0,
+        "refuses_older": True,
     }
-    for name in ("clustered", "candidate", "refuses_older"):
+    for name in ("clustered", "candidate"):
         if getattr(identity, name):
             fields[name] = True
     if identity.peers:
@@ -217,14 +202,12 @@ def _parse(content: bytes) -> Identity:
             for node, uuid in fields.get("directories", {}).items()
         )
         began_in = fields.get("first_epoch", 1)
-        upgraded_at_ms = fields.get("upgraded_at_ms")
         lengths = (0, _ID_BYTES) if clustered else (_ID_BYTES,)
         if (
             len(cluster_id) not in lengths
             or len(node_uuid) != _ID_BYTES
             or type(node_id) is not int
             or type(began_in) is not int
-            or not isinstance(upgraded_at_ms, int | None)
             or not 1 <= began_in <= limits.EPOCH_MAX
         ):
             raise ValueError("an id of the wrong length or type")
@@ -237,8 +220,6 @@ def _parse(content: bytes) -> Identity:
             peers,
             directories,
             began_in,
-            fields.get("refuses_older", False) is True,
-            upgraded_at_ms,
         )
     except (ValueError, KeyError, TypeError, AttributeError) as error:
         raise CorruptionError(

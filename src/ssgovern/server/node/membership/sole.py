@@ -46,9 +46,6 @@ has no peers, so the number never needs to change.
 class NoLinks:
     """The links of a node without peers: no message can be delivered."""
 
-    def accepts_runs(self, node: NodeId) -> bool:
-        return False
-
     def send(self, node: NodeId, type_: int, body: bytes) -> bool:
         return False
 

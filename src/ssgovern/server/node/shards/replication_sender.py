@@ -1,8 +1,7 @@
 """Outgoing replication traffic: messages to peers and requests to the controller.
 
 Messages are buffered until `flush` and batched into frames. An undeliverable message is dropped,
-since the cores resend. If a node does not accept runs (the short form of an append), it is sent
-ordinary appends instead.
+since the cores resend.
 
 Only a limited number of requests to the controller are in flight at a time. For each type and
 shard, only the newest request is kept.
@@ -20,8 +19,6 @@ from ssgovern.core.replication.messages import AppendEntries, InstallSnapshot, M
 from ssgovern.core.replication.runs import (
     Held,
     Run,
-    append_of,
-    appended_of,
     encode_held,
     encode_run,
 )
@@ -36,8 +33,6 @@ _MESSAGE_BYTES = 48
 
 class ReplicationLinks(Protocol):
     """The part of `transport.links.PeerLinks` that is needed here."""
-
-    def accepts_runs(self, node: NodeId) -> bool: ...
 
     def send(self, node: NodeId, type_: int, body: bytes) -> bool: ...
 
@@ -82,30 +77,15 @@ class Outbox:
         if not (runs or self._held or self._waiting):
             return
         held, self._held = self._held, {}
-        # The encoded runs for each target, or None if the target does not accept runs.
-        short: dict[NodeId, list[bytes] | None] = {}
-        for target, acknowledgements in held.items():
-            short[target] = self._begin_short(target)
-            if short[target] is None:
-                for each in acknowledgements:
-                    self.add(target, appended_of(self._node, self._session(), each))
+        encoded_runs: dict[NodeId, list[bytes]] = {target: [] for target in held}
         for run, targets in runs:
             encoded = encode_run(run)
             for target in targets:
-                if target not in short:
-                    short[target] = self._begin_short(target)
-                if (parts := short[target]) is not None:
-                    parts.append(encoded)
-                else:
-                    self.add(target, append_of(self._node, run))
+                encoded_runs.setdefault(target, []).append(encoded)
         if self._waiting:
             self._flush_messages()
-        for target, parts in short.items():
-            if parts is not None:
-                self._send_short(target, parts, held.get(target, ()))
-
-    def _begin_short(self, target: NodeId) -> list[bytes] | None:
-        return [] if self._links.accepts_runs(target) else None
+        for target, parts in encoded_runs.items():
+            self._send_short(target, parts, held.get(target, ()))
 
     def _send_short(self, target: NodeId, runs: list[bytes], held: Sequence[Held]) -> None:
         if len(runs) > 1 and sum(map(len, runs)) > limits.REPLICATION_BATCH_BYTES:

@@ -16,7 +16,6 @@ from support.waiting import until
 import ssgovern
 from ssgovern import limits
 from ssgovern.capabilities.rules.quota.metrics import families
-from ssgovern.capabilities.rules.quota.service import QuotaService
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, PermissionDeniedError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.calls.limiters import shared_limits
@@ -110,10 +109,8 @@ def test_clients_share_the_counter_of_each_key(tmp_path: Path) -> None:
     with_protocols(tmp_path, "", body)
 
 
-def test_older_clients_never_learn_of_other_holders(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """They would ask a counter for the whole limit, on top of the shares of newer clients."""
+def test_a_grant_counts_the_holders(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Two clients that report the same limit are two holders."""
     monkeypatch.setattr(rule_limits, "QUOTA_LEASE_MS", 600_000)
 
     async def body(served: Served) -> None:
@@ -122,22 +119,7 @@ def test_older_clients_never_learn_of_other_holders(
         async with ssgovern.connect(served.registry.connection.address) as other:
             ask = other.capability("rules").ask
             (grant,) = (await ask("share-at-callee", request, pb.SharesResponse)).grants
-        assert (grant.holders, grant.legacy_holders) == (2, 1)
-
-    with_protocols(tmp_path, "", body)
-
-
-def test_the_grants_of_an_older_node_are_used(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """Such a node sends the number of holders only in the legacy field."""
-    response = pb.SharesResponse(grants=[pb.ShareGrant(share=125_000, legacy_holders=4)])
-    monkeypatch.setattr(QuotaService, "share", lambda *_: response)
-
-    async def body(served: Served) -> None:
-        async with limiter(served.registry, rate=Rate(1000, 1.0)) as found:
-            assert await passes(found)
-            await until(lambda: "share=12.5%" in repr(found))
+        assert grant.holders == 2
 
     with_protocols(tmp_path, "", body)
 

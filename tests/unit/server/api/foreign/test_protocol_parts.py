@@ -299,14 +299,13 @@ def test_the_right_to_publish_a_switch_suffices_to_set_it(tmp_path: Path) -> Non
 
 
 def test_a_syntax_error_is_known_by_its_field(tmp_path: Path) -> None:
-    """A node names the malformed type; only an older node's error is known by its message."""
+    """A node names the malformed type."""
 
     async def body(served: Served) -> None:
         with pytest.raises(InvalidArgumentError) as caught:
             await served.registry.configuration.publish("a.json", "{")
         assert caught.value.fields["syntax"] == "json"
         assert is_syntax_error(InvalidArgumentError("reworded", **caught.value.fields))
-        assert is_syntax_error(InvalidArgumentError("not valid json: line 1", field="content"))
         assert not is_syntax_error(InvalidArgumentError("a.json: too deep", field="content"))
 
     with_protocols(tmp_path, "", body)

@@ -6,7 +6,6 @@ import asyncio
 import hmac
 import json
 from base64 import urlsafe_b64encode
-from functools import partial
 from pathlib import Path
 
 import pytest
@@ -26,7 +25,7 @@ HASH = "$argon2id$of ann"
 
 
 def from_the_hash(hashed: str, until_ms: int, user: str = "ann") -> str:
-    """Make a ticket as version 0.2 did, from nothing but what a backup holds."""
+    """Make a ticket from nothing but what a backup holds."""
     claim = f"sst.{urlsafe_b64encode(user.encode()).decode().rstrip('=')}.{until_ms}"
     return f"{claim}.{hmac.digest(hashed.encode(), claim.encode(), 'sha256').hex()}"
 
@@ -37,24 +36,21 @@ class OnlyAnn(Access):
 
 
 class Issuer:
-    """The tickets of a node whose clock, secrets and view of its cluster a test sets."""
+    """The tickets of a node whose clock and secrets a test sets."""
 
-    def __init__(self, *secrets: bytes, is_mixed: bool = False, upgraded_at_ms: int = 0) -> None:
+    def __init__(self, *secrets: bytes) -> None:
         self.now_ms = 1_000_000
         self.secrets = secrets
-        self.is_mixed: bool | None = is_mixed
-        self.upgraded_at_ms = upgraded_at_ms
         self.disk = SimDisk(DiskImage(), lambda _: asyncio.sleep(0))
         self.restart()
 
     def restart(self) -> None:
         runtime = RealRuntime()
         runtime.wall_ms = lambda: self.now_ms
-        self._keys = keys = TicketKeys(
-            self.disk, runtime, lambda: self.secrets, lambda: self.is_mixed, self.upgraded_at_ms
+        self._keys = keys = TicketKeys(self.disk, runtime, lambda: self.secrets)
+        self._tickets = Tickets(
+            OnlyAnn(runtime.wall_ms), runtime.wall_ms, keys.current, keys.accepted
         )
-        accepted = partial(keys.accepted, also_older=True)
-        self._tickets = Tickets(OnlyAnn(runtime.wall_ms), runtime.wall_ms, keys.current, accepted)
         self.wait(0)
 
     def wait(self, ms: int) -> None:
@@ -99,8 +95,6 @@ def test_a_sealed_token_needs_no_key_and_cannot_be_extended() -> None:
     for wrong in (ticket, tickets.seal(token.text, LIFE_MS_MAX + 1), "ssk.", f"ssk.é.{ticket}"):
         with pytest.raises(UnauthenticatedError):
             tickets.token_of(wrong)
-    with_older_nodes = Tickets(access, lambda: now_ms, list, list, lambda: False)
-    assert with_older_nodes.seal(token.text, 1000) == token.text
 
 
 def test_a_login_does_not_return_the_token(tmp_path: Path) -> None:
@@ -139,9 +133,9 @@ def test_a_ticket_that_claims_a_longer_life_is_rejected() -> None:
 
 def test_a_user_without_a_password_has_no_ticket() -> None:
     """An empty hash is no secret, so nothing that is signed with it counts."""
-    node = Issuer(is_mixed=True)
+    node = Issuer()
     with pytest.raises(UnauthenticatedError):
-        node._tickets.user_of(from_the_hash("", node.now_ms + 1000, "bob"))
+        node._tickets.user_of(node.issue("bob"))
 
 
 def test_tickets_survive_a_rotation_of_the_secret() -> None:
@@ -173,41 +167,10 @@ def test_tickets_survive_when_a_single_node_founds_a_cluster() -> None:
     assert Issuer(b"one").accepts(node.issue())
 
 
-def test_older_tickets_last_through_a_rolling_upgrade_and_no_longer() -> None:
-    """A node signs as older nodes do until the last has gone, however long that takes."""
-    node = Issuer(b"one", is_mixed=True, upgraded_at_ms=1)
-    node.wait(10 * LIFE_MS)
-    node.is_mixed = None
-    node.restart()
-    older = node.issue()
-    assert older == from_the_hash(HASH, node.now_ms + LIFE_MS)
-    assert node.accepts(from_a_node_that_knows_more := upgraded_ticket(node.now_ms))
-    node.is_mixed = False
-    node.wait(0)
-    assert node.issue() == from_a_node_that_knows_more
-    node.wait(LIFE_MS - 1)
-    node.restart()
-    assert node.accepts(older)
-    node.wait(LIFE_MS_MAX - LIFE_MS + 1)
-    node.restart()
-    assert not node.accepts_forged()
-
-
 def upgraded_ticket(now_ms: int) -> str:
     node = Issuer(b"one")
     node.now_ms = now_ms
     return node.issue()
-
-
-def test_an_upgraded_single_node_accepts_older_tickets_for_one_life() -> None:
-    """Restarts do not extend the time."""
-    node = Issuer(upgraded_at_ms=1_000_000)
-    node.wait(LIFE_MS_MAX - 1)
-    node.restart()
-    assert node.accepts_forged()
-    node.wait(1)
-    node.restart()
-    assert not node.accepts_forged()
 
 
 def test_a_damaged_file_of_keys_stops_the_start() -> None:
@@ -258,8 +221,8 @@ def test_what_a_backup_holds_makes_no_ticket(tmp_path: Path) -> None:
 
 
 def test_a_person_who_signs_on_has_no_ticket(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Their hash follows from public facts, and alone signs a ticket of version 0.2."""
-    issuer, hashed = Issuer(b"secret", is_mixed=True), f"{SIGNED_ON}digest"
-    assert issuer.accepts_forged()
-    monkeypatch.setattr(OnlyAnn, "password_hash", lambda *_: hashed)
-    assert not issuer.accepts(from_the_hash(hashed, issuer.now_ms + 1000))
+    """Their hash follows from public facts."""
+    issuer = Issuer(b"secret")
+    assert issuer.accepts(issuer.issue())
+    monkeypatch.setattr(OnlyAnn, "password_hash", lambda *_: f"{SIGNED_ON}digest")
+    assert not issuer.accepts(issuer.issue())

@@ -20,7 +20,6 @@ from starlette.types import Receive, Scope, Send
 
 from ssgovern import limits
 from ssgovern.bilingual import LANGUAGES
-from ssgovern.components import as_component
 from ssgovern.core.controller.access import EMPTY_ACCESS, SIGNED_ON, AccessState
 from ssgovern.errors import (
     ErrorCode,
@@ -178,7 +177,7 @@ class Console:
         self._packages = [it.menu for it in extensions() if not it.package.startswith("ssgovern.")]
         for each in extensions():
             if each.pages:
-                as_component(each.pages)()(self._site)
+                each.pages()(self._site)
 
     async def close(self) -> None:
         """End the work that goes on between requests. Call this after the last request."""

@@ -29,7 +29,6 @@ from markupsafe import Markup
 
 from ssgovern import limits
 from ssgovern.bilingual import LANGUAGES, Language
-from ssgovern.components import as_component
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey, instance_id
 from ssgovern.model.copies import home_site
@@ -200,7 +199,7 @@ class Renderer:
         }
         for each in extensions():
             if each.template_globals:
-                self._environment.globals |= as_component(each.template_globals)()(self)
+                self._environment.globals |= each.template_globals()(self)
         self._files_of: dict[str, list[str]] = {}
         self.templates = self._environment.list_templates(["html"])
         for name in self.templates:

@@ -17,8 +17,6 @@ from ssgovern.errors import (
     InvalidArgumentError,
     SessionUnknownError,
     SsGovernError,
-    UnavailableError,
-    UnsupportedTypeError,
 )
 from ssgovern.model import Reach, ServiceKey, valid_key
 from ssgovern.sdk.client.registering.registrar import LeaseGrant, Registrar
@@ -150,14 +148,7 @@ def registrar_of(backend: Backend, reach: Reach | None = None) -> Registrar:
     async def admit_checks(instance: model_pb2.Instance, origin: str) -> None:
         runner = backend.registry.check_runner
         assert runner is not None, "every node has the capability `checks`"
-        try:
-            await runner.admit(instance, origin)
-        except UnsupportedTypeError:
-            # A node that is still joining does not yet know which features the cluster supports, so
-            # return an error that the client can retry.
-            if why := backend.not_ready():
-                raise UnavailableError(f"this node is not ready: {why}") from None
-            raise
+        await runner.admit(instance, origin)
 
     return Registrar(
         backend.cluster_client,
