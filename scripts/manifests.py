@@ -23,7 +23,7 @@ VARIANTS = {
 }
 """Each has a folder, so that `kubectl apply` of the parent fails instead of choosing one."""
 
-# As in the manifests of earlier releases, which must upgrade in place on any number of hosts.
+# As in the manifest of the previous release, which must upgrade in place on any number of hosts.
 # The guard names its namespace, which a plain manifest does not know.
 _VALUES = (
     "image.repository=ss-govern,replicas=null,spread=preferred,"
@@ -32,10 +32,6 @@ _VALUES = (
 _HEAD = """\
 # Three or more nodes and a collector. Set your image in both; see docs/en/operate/kubernetes.md.
 # `make manifests` writes this file from the chart in deploy/helm/.
-#
-# Over the manifest of version 0.2, run this once before `apply`, or only one pod will be left:
-#
-#   kubectl annotate statefulset ss-govern kubectl.kubernetes.io/last-applied-configuration-
 """
 
 
@@ -57,7 +53,7 @@ def main() -> None:
     helm = shutil.which("helm", path=os.pathsep.join(folders))
     if helm is None:
         sys.exit("helm is not on PATH: install it, or run `make compat`")
-    # A chart's version must be semantic: 0.4.0.dev0 becomes 0.4.0-dev0.
+    # A chart's version must be semantic: 1.2.0.dev0 becomes 1.2.0-dev0.
     semantic = re.sub(r"^(\d+\.\d+\.\d+)\.?(?=[a-z])", r"\1-", __version__)
     chart = CHART / "Chart.yaml"
     head = chart.read_text("utf-8").partition("\nversion: ")[0]

@@ -1,7 +1,6 @@
 {{- $name := include "ss-govern.name" . }}
 {{- $ports := include "ss-govern.ports" . | fromJson }}
-{{- $pod := include "ss-govern.nodePod" . }}
-{{- $start := .Files.Get "files/start.sh" -}}
+{{- $pod := include "ss-govern.nodePod" . -}}
 apiVersion: v1
 kind: Service
 metadata:
@@ -41,15 +40,6 @@ spec:
   maxUnavailable: 1
   selector:
     matchLabels: {app.kubernetes.io/name: {{ toYaml $name }}}
----
-apiVersion: v1
-kind: ConfigMap
-metadata:
-  # Only the pods of an earlier release mount it.
-  name: {{ $name }}-start
-data:
-  start.sh: |
-{{ $start | trim | indent 4 | replace "\n    \n" "\n\n" }}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
