@@ -35,8 +35,9 @@ from ssgovern.capabilities.rollouts.judging import baseline, caller_blame, calle
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import ALL, Rollout, RolloutPlan
+from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.states import machine
+from ssgovern.capabilities.rollouts.steps import ALL, LAST, Share
 from ssgovern.model import ServiceKey
 
 _START_S, _LONGEST_S = 1_000, 7_200
@@ -245,12 +246,12 @@ class Traffic:
     def _with_errors(self, calls: Calls, start_s: int, timers_s: list[int]) -> Calls:
         errors = calls.failed + self._binomial(calls.total - calls.count("4xx"), 0.005)
         logged = errors + 5 * self._setting.timers * timers_s.count(start_s % 60)
-        signs = {**(calls.signs or {}), "dependencies": errors, "error-logs": logged}
+        signs = {**calls.signs, "dependencies": errors, "error-logs": logged}
         return calls._replace(signs=signs)
 
     def _spoilt(self, new: Calls) -> Calls:
         """Add what only the new version does, other than the outcomes of its calls."""
-        sign, signs = self._setting.sign, dict(new.signs or {})
+        sign, signs = self._setting.sign, dict(new.signs)
         started, self._warm_instances = (
             self.new_instances - self._warm_instances,
             self.new_instances,
@@ -343,7 +344,7 @@ def ours(traffic: Traffic) -> Ending:
         group="default",
         service="orders",
         number=1,
-        plan=RolloutPlan(to="v2", steps=[5, 25, 50, ALL]),
+        plan=RolloutPlan(to="v2", steps=[Share(5), Share(25), Share(50), LAST]),
         started_ms=now_ms,
         since_ms=now_ms,
         old_instances=traffic.instances,

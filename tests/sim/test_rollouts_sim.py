@@ -94,7 +94,7 @@ class Story:
         telling |= {"tell_yield": self._tell_yield, "tell_worse": self._tell_worse}
         telling |= {"critical": self._critical, "reported": self._nothing}
         callers = SimpleNamespace(watch=self._watch, counts=self._of_callers, route=self._route)
-        reader = SimpleNamespace(if_known=self._samples, series=self._nothing)
+        reader = SimpleNamespace(ask=self._samples, series=self._nothing)
         return SimpleNamespace(
             counts=self._counts, began=self._began, callers=callers, reader=reader, **telling
         )

@@ -20,7 +20,6 @@ from ssgovern.capabilities.telemetry.answers import (
 )
 from ssgovern.capabilities.telemetry.exchange import PARTIAL_PATH, AnswerBytes, post
 from ssgovern.capabilities.telemetry.queries import (
-    NO_SUCH_QUERY,
     QUERIES,
     CollectorsQuery,
     Question,
@@ -215,7 +214,7 @@ def parse_question(body: bytes) -> tuple[TelemetryQuery[Any], Question]:
         question = Question.model_validate_json(body)
         kind = NotableQuery if question.kind == NotableQuery.kind else QUERIES.get(question.kind)
         if kind is None:
-            raise UnsupportedTypeError(f"{NO_SUCH_QUERY} {question.kind!r}: upgrade it")
+            raise UnsupportedTypeError(f"this collector has no query {question.kind!r}: upgrade it")
         query = kind.model_validate(question.query)
         return query.focused(**dict(question.focus)), question
     except ValidationError as error:

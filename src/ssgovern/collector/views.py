@@ -62,7 +62,7 @@ def counted_once(
     summed = query.focus.views
     for callee, some in grouped(tallies, lambda each: each.callee).items():
         if callee in summed:
-            # An older collector has not added these up.
+            # A collector of the previous release may not have added these up.
             yield from (each for each in some if each.view == summed[callee][bool(each.errors)])
         elif callee == SUMMED or len({each.view for each in some}) == 1:
             yield from some
@@ -90,7 +90,7 @@ def _of_one_callee(
         if not calls[of_bad, step]:
             # The callee may have been down, so that only another view has the failures.
             of_bad = one_view(some, order)[0].view
-        # An older collector mixes failed and good calls in one tally, which cannot be split.
+        # Rows of an early format mix failed and good calls in one tally, which cannot be split.
         is_split = all(each.errors in (0, sum(each.counts)) for each in some)
         if is_split and order is CALLEES_FIRST and of_good != CallView.CALLEE:
             # Failures that only callers see must not replace the callee's own latencies.

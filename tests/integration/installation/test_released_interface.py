@@ -41,7 +41,8 @@ def unannounced(gone: set[str], released: Path) -> list[str]:
     """Return those of the lost names that the manual showed, and that no upgrade step names."""
     pages = released / "README.md", *released.glob("docs/en/**/*.md")
     shown = words_in("\n".join(page.read_text() for page in pages))
-    announced = words_in(" ".join(re.findall("`([^`]+)`", UPGRADE_STEPS)))
+    code = " ".join(re.findall("`([^`]+)`", UPGRADE_STEPS))
+    announced = {word.rpartition(".")[2] for word in re.split(r"[\s=(),]+", code)}
     # A line ends with the name, unless it goes on with an argument's position or a list.
     names = {line: re.findall(r"[\w-]+", re.split(" at | requires ", line)[0])[-1] for line in gone}
     return sorted(line for line, name in names.items() if name in shown - announced)

@@ -7,7 +7,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from ssgovern.capabilities.rollouts.model import ALL, Rollout
+from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.steps import splits_traffic
 from ssgovern.capabilities.rules.store import RuleStore, rules_for
 from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.sdk.rules.language.model import EntryRule
@@ -18,7 +19,7 @@ async def survey_gateways(
 ) -> None:
     """Record the warnings about the entries of the gateways that follow a rollout's service."""
     gateways = sorted({each.service for each in subscribers if "at-gateway" in each.features})
-    if all(each in ("confirm", ALL) for each in rollout.plan.steps):
+    if not splits_traffic(rollout.plan.steps):
         return
     entries: list[EntryRule] = []
     for gateway in gateways:

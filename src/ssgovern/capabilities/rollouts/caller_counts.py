@@ -27,8 +27,8 @@ class CallerCounts:
         if "*" in ignored:
             return []
         query = TopologyQuery(namespace=rollout.namespace, around=service, since="1h")
-        graph = await self._reader.if_known(query.focused(services=[service], is_whole=True))
-        names = [each.caller for each in graph.edges if each.callee == service] if graph else []
+        graph = await self._reader.ask(query.focused(services=[service], is_whole=True))
+        names = [each.caller for each in graph.edges if each.callee == service]
         return [each for each in names if each not in ("", service, *ignored)]
 
     async def watch(self, rollout: Rollout, before: Sequence[Interval]) -> tuple[CallerWatch, str]:
@@ -44,7 +44,6 @@ class CallerCounts:
             some = names[first : first + limits.ROLLOUT_CALLERS_READ_MAX]
             history = await self.counts(rollout, some, *times)
             watch.callers |= callers.frozen(history).callers
-            caution = caution if history[0].is_counted else "no-callers"
         return watch, caution
 
     async def counts(
@@ -54,22 +53,20 @@ class CallerCounts:
         if not names or since_ms >= until_ms:
             return []
         query = OutcomesQuery(**query_range(rollout.namespace, since_ms, until_ms))
-        answer = await self._reader.if_known(query.focused(services=[*names]))
+        answer = await self._reader.ask(query.focused(services=[*names]))
         by_start: dict[int, dict[str, dict[str, Calls]]] = {}
-        for time_ms, name, version, calls, failed in answer.outcomes if answer else ():
+        for time_ms, name, version, calls, failed in answer.outcomes:
             by_start.setdefault(time_ms, {}).setdefault(name, {})[version] = Calls(calls, failed)
         starts_ms = range(since_ms, until_ms, limits.ROLLOUT_INTERVAL_MS)
-        return [CallerInterval(each, by_start.get(each, {}), bool(answer)) for each in starts_ms]
+        return [CallerInterval(each, by_start.get(each, {})) for each in starts_ms]
 
     async def route(self, rollout: Rollout, caller: HarmedCaller, now_ms: int) -> str:
         """Return the caller's route whose failures have grown the most."""
 
         async def routes(since_ms: int, until_ms: int) -> dict[str, tuple[int, int]]:
             times = query_range(rollout.namespace, since_ms, until_ms)
-            answer = await self._reader.if_known(BreakdownQuery(**times, service=caller.service))
-            return (
-                {each.name: (each.calls, each.errors) for each in answer.groups} if answer else {}
-            )
+            answer = await self._reader.ask(BreakdownQuery(**times, service=caller.service))
+            return {each.name: (each.calls, each.errors) for each in answer.groups}
 
         def growth(name: str) -> float:
             calls, failed = before.get(name, (1, 0))

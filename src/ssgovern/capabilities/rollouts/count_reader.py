@@ -26,14 +26,12 @@ from ssgovern.capabilities.telemetry.answers import (
 )
 from ssgovern.capabilities.telemetry.gaps import CountGaps
 from ssgovern.capabilities.telemetry.queries import (
-    NO_SUCH_QUERY,
     CallSeriesQuery,
-    SignsQuery,
     TelemetryQuery,
     VersionsQuery,
 )
 from ssgovern.capabilities.telemetry.service import TelemetryService
-from ssgovern.errors import SsGovernError, UnavailableError, UnsupportedTypeError
+from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.server.api.cluster_client import ClusterClient
 
 A = TypeVar("A", bound=TelemetryAnswer)
@@ -45,11 +43,11 @@ _ASKED_LATELY_MS = 3 * limits.ROLLOUT_INTERVAL_MS
 
 
 class Counted(NamedTuple):
-    """The counts of one service. Signals and routes are None if a collector is too old for them."""
+    """The counts of one service."""
 
     series: Sequence[CallsOverTime]
-    signs: Sequence[SignCount] | None
-    routes: Sequence[RouteCount] | None
+    signs: Sequence[SignCount]
+    routes: Sequence[RouteCount]
     gaps: Sequence[tuple[int, int]] = ()
     """The periods in which a collector refused requests or was missing."""
     marked_routes: Sequence[RouteCount] = ()
@@ -58,7 +56,7 @@ class Counted(NamedTuple):
     @property
     def is_proxied(self) -> bool:
         """Whether a gateway or a proxy has counted some of the calls."""
-        return any(each.is_proxied for each in self.routes or ())
+        return any(each.is_proxied for each in self.routes)
 
 
 @dataclass(slots=True)
@@ -98,10 +96,6 @@ class CountReader:
             found = await self._shared_counts(scope, service, since_ms)
         else:
             found = await self._versions(scope, [service])
-        if found is None:
-            signs = await self.if_known(SignsQuery.model_validate(scope | {"service": service}))
-            series = await self.series(namespace, service, since_ms, until_ms)
-            return Counted(series, None if signs is None else signs.signs, None, self._gaps.periods)
         return Counted(
             [each for each in found.series if each.service == service],
             [each for each in found.signs if each.service == service],
@@ -115,14 +109,11 @@ class CountReader:
     ) -> list[CallsOverTime]:
         """Return the calls to each instance of a service, as one side or the best one saw them."""
         fields = _scope(namespace, since_ms, until_ms) | {"service": service, "side": side}
-        found = await self.if_known(CallSeriesQuery.model_validate(fields | _BY_INSTANCE))
-        if found is None:
-            raise UnavailableError("a collector cannot count calls by instance: upgrade it")
-        return found.series
+        return (await self.ask(CallSeriesQuery.model_validate(fields | _BY_INSTANCE))).series
 
     async def _shared_counts(
         self, scope: dict[str, Any], service: str, since_ms: int
-    ) -> VersionCounts | None:
+    ) -> VersionCounts:
         shared = self._joined(scope["namespace"], service)
         async with shared.lock:
             now_ms, read_ms = self._wall_ms(), shared.read_ms
@@ -141,6 +132,7 @@ class CountReader:
             return await self._versions(scope, [service])
         if isinstance(answer, SsGovernError):
             raise UnavailableError(answer.message)
+        assert answer is not None, "a service is included only after a read"
         return answer
 
     def _joined(self, namespace: str, service: str) -> _Shared:
@@ -154,23 +146,19 @@ class CountReader:
         self._shared = {name: each for name, each in self._shared.items() if each.asked_ms}
         return self._shared[namespace]
 
-    async def _versions(self, scope: dict[str, Any], names: Sequence[str]) -> VersionCounts | None:
+    async def _versions(self, scope: dict[str, Any], names: Sequence[str]) -> VersionCounts:
         fields = scope | _BY_INSTANCE | {"services": "\n".join(names)}
-        found = await self.if_known(VersionsQuery.model_validate(fields))
-        assert found is None or isinstance(found, VersionCounts), "the query declares this type"
+        found = await self.ask(VersionsQuery.model_validate(fields))
+        assert isinstance(found, VersionCounts), "the query declares this type"
         return found
 
-    async def if_known(self, query: TelemetryQuery[A]) -> A | None:
-        """Return None if a collector is too old, since the others' counts would be one-sided."""
+    async def ask(self, query: TelemetryQuery[A]) -> A:
+        """Return the answer of all collectors. A partial one would be one-sided, so it fails."""
         try:
             found = await self._telemetry.ask(self._cluster, query, None)
             # The judge knows of earlier outages from `gaps`.
-            missing = [each for each in found.missing if not each.down_ms]
-            for each in missing:
-                if NO_SUCH_QUERY not in each.reason:
-                    raise UnavailableError(f"the collector {each.id} does not answer")
-        except UnsupportedTypeError:
-            return None
+            if missing := [each for each in found.missing if not each.down_ms]:
+                raise UnavailableError(f"the collector {missing[0].id} does not answer")
         except UnavailableError:
             self._missing_ms = self._missing_ms or self._wall_ms()
             raise
@@ -179,7 +167,7 @@ class CountReader:
             self._missing_ms = 0
         if isinstance(found, CallSeriesList) and found.step_ms != limits.ROLLOUT_INTERVAL_MS:
             raise UnavailableError(f"the collector counts in steps of {found.step_ms} ms")
-        return None if missing else found
+        return found
 
 
 def _scope(namespace: str, since_ms: int, until_ms: int) -> dict[str, Any]:

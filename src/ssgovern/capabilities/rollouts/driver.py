@@ -15,11 +15,12 @@ from typing import NamedTuple, assert_never
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger
-from ssgovern.capabilities.rollouts.model import ALL, Rollout
+from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, in_time, stalled_step
 from ssgovern.capabilities.rollouts.round_reader import LocalRevision, RoundReader
 from ssgovern.capabilities.rollouts.states import machine, steering
 from ssgovern.capabilities.rollouts.states.round import Effect, Publish, Round
+from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.errors import NotFoundError, RevisionConflictError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.server.api.cluster_client import ClusterClient

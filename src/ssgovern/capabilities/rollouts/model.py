@@ -18,6 +18,7 @@ from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch
 from ssgovern.capabilities.rollouts.judging.signals import SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, CallSummary, Record, Tally
+from ssgovern.capabilities.rollouts.steps import ALL, Share, StepField
 from ssgovern.capabilities.rollouts.waits import NO_WAIT, Wait, WaitKind
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 
@@ -26,7 +27,7 @@ RunningState = Literal[
 ]
 DecidedState = Literal["retiring", "reverting", "done", "rolled-back"]
 State = Literal["proposed", RunningState, DecidedState]
-# Older nodes and commands cannot read a rollout with a state or cause that they do not know.
+# The previous release cannot read a rollout with a state or cause that it does not know.
 Cause = Literal[
     "",
     "failing",
@@ -43,12 +44,10 @@ Cause = Literal[
     "hold",
     "resumed",
 ]
-Step = Annotated[float, Field(ge=0.01, le=100)] | Literal["confirm"]
 Text = Annotated[str, Field(max_length=512, pattern=r"^[^\x00-\x1f\x7f]*$")]
 Seconds = Annotated[int, Field(ge=0, le=7 * 86_400)]
 
 PROMOTED, ROLLED_BACK = ("retiring", "done"), ("reverting", "rolled-back")
-ALL = 100.0
 DOUBTFUL_PORTS = "doubtful-ports"
 """The caution that names the Dubbo ports whose version is in doubt."""
 AWAITING_ROLLOUT = "ssg-rollout"
@@ -60,8 +59,8 @@ class RolloutPlan(Record):
 
     to: Text = Field(default="", description="the new version of the service's instances")
     config: Text = Field(default="", description="instead of `to`: an item with a trial version")
-    steps: list[Step] = Field(
-        default=[5.0, 25.0, 50.0],
+    steps: list[StepField] = Field(
+        default=[Share(5.0), Share(25.0), Share(50.0)],
         max_length=limits.ROLLOUT_STEPS_MAX,
         description="rising percentages, and `confirm` where a person decides; 100 follows",
     )
@@ -286,7 +285,7 @@ class RolloutReport(NamedTuple):
 
 @dataclass(init=False)
 class Rollout:
-    """One rollout of one service. `RolloutView` in `view.py` describes the fields of its parts.
+    """One rollout of one service. `record.py` describes the fields of its parts.
 
     A part is replaced, never changed, so a shallow copy keeps the earlier state. Only the judge's
     three sums grow in place. `test_rollout_ownership.py` lists the owner of each field.

@@ -17,8 +17,9 @@ from ssgovern.capabilities.rollouts.deployments.model import WORSE, Deployment
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, RouteCalls
 from ssgovern.capabilities.rollouts.judging.tally import Calls, CallSum
 from ssgovern.capabilities.rollouts.ledger import item_of
-from ssgovern.capabilities.rollouts.model import ALL, CriticalAlarm, Rollout
+from ssgovern.capabilities.rollouts.model import CriticalAlarm, Rollout
 from ssgovern.capabilities.rollouts.states.steering import takes_part
+from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 from ssgovern.capabilities.telemetry.alarms import LEDGER
 from ssgovern.capabilities.telemetry.alarms.evidence import doubt_about
@@ -167,8 +168,8 @@ class TelemetryObserver:
             self._telemetry.ask(self._cluster, CollectorsQuery(since="1m"), None)
         )
         for namespace in sorted({name for each in status.collectors for name in each.namespaces}):
-            if graph := await in_time(self.reader.if_known(reported.versions_query(namespace))):
-                started += reported.started(namespace, graph)
+            graph = await in_time(self.reader.ask(reported.versions_query(namespace)))
+            started += reported.started(namespace, graph)
         return started
 
     async def counts(
@@ -368,8 +369,8 @@ def intervals_of(
     `own` is given if a proxy has apportioned its counts. It holds what the instances themselves
     counted. The callers' durations, 3xx and 4xx are then left out.
     """
-    in_lanes = {each.instance for each in counted.signs or () if each.sign == "in-lane"}
-    roster.note_markings(counted.signs or ())
+    in_lanes = {each.instance for each in counted.signs if each.sign == "in-lane"}
+    roster.note_markings(counted.signs)
     has_marks = roster.marks_alike(rollout)
     # A baseline that lacked the marks would blame a new version whose first report comes later.
     may_have_marks = not rollout.plan.config and rollout.plan.to not in roster.markings
@@ -396,7 +397,7 @@ def intervals_of(
     points = by_side(counted.series)
     timed = points if own is None else by_side(own)
     signs: dict[tuple[int, bool | None], Counter[tuple[str, int]]] = defaultdict(Counter)
-    for one in counted.signs or ():
+    for one in counted.signs:
         if own is None or one.view != CallView.CALLER or one.sign not in ("3xx", "4xx"):
             side = is_new(one.time_ms, one.instance, one.version)
             signs[one.time_ms, side][one.sign, one.view] += one.times
@@ -411,7 +412,7 @@ def intervals_of(
         if has_marks or (may_have_marks and not points[key[0], True]):
             failed = min(total, failed + most.get("marked", 0))
         latencies = _latencies(each.cells or {} for each in timed[key])
-        return Calls(total, failed, latencies, None if counted.signs is None else most)
+        return Calls(total, failed, latencies, most)
 
     if has_marks and counted.routes:
         marked = {each[:4]: each for each in counted.marked_routes}
@@ -422,8 +423,8 @@ def intervals_of(
         end_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
         ends_ms = (until for since, until in counted.gaps if since < end_ms and until > start_ms)
         sides = calls((start_ms, True)), calls((start_ms, False))
-        by_route = None if routes is None else routes[start_ms]
-        return Interval(start_ms, *sides, by_route, None, max(ends_ms, default=0), is_proxied)
+        gap_until_ms = max(ends_ms, default=0)
+        return Interval(start_ms, *sides, routes[start_ms], None, gap_until_ms, is_proxied)
 
     return [*map(interval, starts_ms)]
 
@@ -432,12 +433,8 @@ def _is_new_version(rollout: Rollout, version: str) -> bool | None:
     return version == rollout.plan.to or (False if version in rollout.fleet.old_versions else None)
 
 
-def _routes(
-    rollout: Rollout, roster: Roster, counted: Counted
-) -> dict[int, dict[str, RouteCalls]] | None:
+def _routes(rollout: Rollout, roster: Roster, counted: Counted) -> dict[int, dict[str, RouteCalls]]:
     """Return the calls of each interval by route. They name a version, but no instance."""
-    if counted.routes is None:
-        return None
     copies = (each for each in counted.series if each.name in roster.copies)
     mixed_ms = {point.time_ms for each in copies for point in each.points}
     # Envoy counts a failed gRPC call only at its instance, and not on its route.

@@ -14,7 +14,6 @@ from ssgovern.capabilities.rollouts.dubbo_ports import PortReader, ServicePorts
 from ssgovern.capabilities.rollouts.judging.evidence import has_incoming_calls
 from ssgovern.capabilities.rollouts.judging.intervals import aligned
 from ssgovern.capabilities.rollouts.model import (
-    ALL,
     AWAITING_ROLLOUT,
     PROMOTED,
     Alone,
@@ -25,6 +24,7 @@ from ssgovern.capabilities.rollouts.model import (
 )
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, alarms_named
 from ssgovern.capabilities.rollouts.states import steering, takeover
+from ssgovern.capabilities.rollouts.steps import ALL, LAST, percentages, splits_traffic
 from ssgovern.capabilities.rules.checking.overlap import hidden_rules
 from ssgovern.capabilities.rules.enforcement.followers import (
     unable_clients,
@@ -73,9 +73,8 @@ def completed(plan: RolloutPlan) -> RolloutPlan:
                 raise InvalidArgumentError(
                     f"`{name}` cannot be used in a rollout of a configuration item", field=name
                 )
-    steps = plan.steps if plan.steps[-1:] == [ALL] else [*plan.steps, ALL]
-    shares = [each for each in steps if each != "confirm"]
-    if any(earlier >= later for earlier, later in pairwise(shares)):
+    steps = plan.steps if plan.steps[-1:] == [LAST] else [*plan.steps, LAST]
+    if any(earlier >= later for earlier, later in pairwise(percentages(steps))):
         raise InvalidArgumentError(InputProblem.FALLING_STEPS(), field="steps")
     changed = {"steps": steps, "ignore": sorted({*plan.ignore})}
     return RolloutPlan.model_validate(plan.model_dump() | changed)
@@ -217,8 +216,7 @@ async def _survey_item(rollout: Rollout, registry: Registry) -> bool:
         raise NotFoundError(
             f"no version of {name} is on trial: give the new one with --file", field="config"
         )
-    has_shares = any(each not in ("confirm", ALL) for each in rollout.plan.steps)
-    if has_shares and rollout.fleet.old_instances < 2:
+    if splits_traffic(rollout.plan.steps) and rollout.fleet.old_instances < 2:
         raise InvalidArgumentError(
             f"{rollout.service} has only one instance, so there is no other to compare it with. "
             "Start a second one, or use --steps all to compare it with the time before the change",
@@ -254,7 +252,7 @@ async def _survey_callers(
     documents = [each.document for each in stored if each.document and not each.is_of_rollout]
     is_mixed = any(_mixes_versions(e) for each in documents for e in each.rules)
     rollout.setup = rollout.setup._replace(has_mixed_rule=is_mixed)
-    share = next(each for each in rollout.plan.steps if each != "confirm")
+    share = percentages(rollout.plan.steps)[0]
     first = copy(rollout)
     first.phase = Running("shifting", share, until_ms=rollout.setup.started_ms)
     try:

@@ -117,8 +117,7 @@ class ProcessReader:
         }
 
     async def _ask(self, query: SampleSeriesQuery) -> list[SampleSeries]:
-        answer = await self._reader.if_known(query.focused(is_whole=True))
-        return answer.series if answer else []
+        return (await self._reader.ask(query.focused(is_whole=True))).series
 
 
 def _readings(samples: Sequence[SampleSeries]) -> list[tuple[tuple[int, str], Readings]]:

@@ -12,8 +12,9 @@ from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import baseline
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
 from ssgovern.capabilities.rollouts.judging.tally import Baseline
-from ssgovern.capabilities.rollouts.model import ALL, Rollout
+from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, Roster
+from ssgovern.capabilities.rollouts.steps import ALL
 
 
 class ReaderWatch:

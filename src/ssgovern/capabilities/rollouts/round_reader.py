@@ -17,12 +17,13 @@ from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
 from ssgovern.capabilities.rollouts.judging.resources import VersionProcesses
 from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import ALL, Cause, Rollout
+from ssgovern.capabilities.rollouts.model import Cause, Rollout
 from ssgovern.capabilities.rollouts.observer import Observer, Roster, in_time
 from ssgovern.capabilities.rollouts.process_reader import ProcessReader
 from ssgovern.capabilities.rollouts.readers import ReaderWatch
 from ssgovern.capabilities.rollouts.states import machine, steering
 from ssgovern.capabilities.rollouts.states.round import ItemVersions, RoundInput
+from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 from ssgovern.capabilities.rules.lanes import LaneLabels
 from ssgovern.capabilities.rules.store import ListedDocument, RuleStore, StoredDocument

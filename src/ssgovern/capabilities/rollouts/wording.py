@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from typing import assert_never
 from urllib.parse import quote
 
 from ssgovern.bilingual import COLON, COMMA, SEMICOLON, Language, Text
@@ -11,7 +12,6 @@ from ssgovern.capabilities.rollouts.judging.resources import RESOURCE_SIGNALS
 from ssgovern.capabilities.rollouts.judging.signals import COUNTED, FINDINGS
 from ssgovern.capabilities.rollouts.judging.tally import CallSummary
 from ssgovern.capabilities.rollouts.model import (
-    ALL,
     DOUBTFUL_PORTS,
     PROMOTED,
     Cause,
@@ -20,6 +20,7 @@ from ssgovern.capabilities.rollouts.model import (
     Rollout,
     RolloutEvent,
 )
+from ssgovern.capabilities.rollouts.steps import ALL, Confirmation, Share, Step, percentages
 from ssgovern.capabilities.rollouts.waits import WaitKind
 from ssgovern.capabilities.telemetry.changes.bodies import command_line
 from ssgovern.model import ServiceKey
@@ -237,17 +238,14 @@ _WARNINGS = {
         "泳道（{detail}）中的实例不参与评判。若它们使用 OpenTelemetry，"
         "需要设置资源属性 ssg.lane，否则会被计入其版本",
     ),
+    # Only stored rollouts have these two.
     "collector": Text(
-        "a collector is too old, so only failed, slow and unanswered calls are judged: upgrade it",
-        "有采集器版本过旧，只能评判失败、过慢和没有应答的调用：请升级",
-    ),
-    "routes": Text(
-        "a collector is too old, so the versions are not compared route by route: upgrade it",
-        "有采集器版本过旧，无法逐个路由比较两个版本：请升级",
+        "a collector counted only failed, slow and unanswered calls, so no others were judged",
+        "有采集器只统计了失败、过慢和没有应答的调用，因此没有评判其他调用",
     ),
     "no-callers": Text(
-        "a collector is too old, so the effects on callers are not judged: upgrade it",
-        "有采集器版本过旧，无法评判对调用方的影响：请升级",
+        "a collector did not count the callers' own calls, so the effects on them were not judged",
+        "有采集器没有统计调用方自身的调用，因此没有评判对它们的影响",
     ),
     "many-callers": Text(
         "the service has too many callers, so only the busiest are judged",
@@ -339,8 +337,17 @@ def title(rollout: Rollout, language: Language = "en") -> str:
 
 def steps(rollout: Rollout, language: Language = "en") -> list[str]:
     """Name each step."""
-    words = {"confirm": Text("confirm", "确认").of(language), ALL: Text("all", "全量").of(language)}
-    return [words.get(each) or f"{each:g}%" for each in rollout.plan.steps]
+    return [_step_name(step, language) for step in rollout.plan.steps]
+
+
+def _step_name(step: Step, language: Language) -> str:
+    match step:
+        case Share(percent):
+            return Text("all", "全量").of(language) if percent == ALL else f"{percent:g}%"
+        case Confirmation():
+            return Text("confirm", "确认").of(language)
+        case _:
+            assert_never(step)
 
 
 def _cause(rollout: Rollout, event: RolloutEvent, language: Language) -> str:
@@ -388,7 +395,7 @@ def time_left(rollout: Rollout, now_ms: int) -> str:
         return ""
     end_ms = rollout.shifted_ms + 1000 * rollout.shortest_s + limits.ROLLOUT_LAG_MS
     step_ms = max(0, end_ms - now_ms)
-    later = [each for each in plan.steps[rollout.step + 1 :] if each != "confirm"]
+    later = percentages(plan.steps[rollout.step + 1 :])
     later_s = sum(plan.watch_s if each == ALL else plan.step_s for each in later)
     later_s += 0 if rollout.is_alone or plan.config else plan.grace_s
     whole = f"at least {_span(step_ms + 1000 * later_s)} until the end"
@@ -401,7 +408,7 @@ def _span(time_ms: int) -> str:
 
 
 def why_unjudged(rollout: Rollout) -> str:
-    """Return why a promoted version was not judged. Older nodes stored no reason."""
+    """Return why a promoted version was not judged. A record of an early format has no reason."""
     is_unjudged = rollout.is_alone and rollout.baseline is None
     stored = rollout.phase.unjudged if isinstance(rollout.phase, Decided) else ""
     return stored or ("no-baseline" if is_unjudged else "")

@@ -18,9 +18,6 @@ from ssgovern.server.api.http.parameters import Name, Query
 
 A = TypeVar("A", bound=answers.TelemetryAnswer)
 
-NO_SUCH_QUERY = "this collector has no query"
-"""Begins the reason for which an older collector is missing from an answer."""
-
 Time = Annotated[str, Field(max_length=40)]
 TraceId = Annotated[str, Field(pattern=f"^({PRINTED_ID})?$"), AfterValidator(searched_id)]
 

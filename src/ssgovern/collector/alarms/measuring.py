@@ -35,8 +35,8 @@ ReadLanes = Callable[[str], Awaitable[Mapping[Subject, str]]]
 Needed = Mapping[AlarmCondition, Collection[str]]
 """The conditions without their thresholds, each with the services, or `*`, that it is read for."""
 
-_SERIES_MAX, _POINTS_MAX = 2_000, 1_000
-"""The most series that an older collector returns, and the most points of a series."""
+_POINTS_MAX = 1_000
+"""The most points of a series."""
 _NAMED_MAX = 3
 _CATCH_UP_STEP_MS = 60_000
 """An evaluator that is behind reads applications' metrics only at this distance. Each such rule
@@ -170,7 +170,7 @@ class _IntervalMeasurer:
         interval.is_complete = bool(needed) and not self.problems
         window_s = max((readings.windows_s(each)[-1] for each in needed), default=0)
         for name in dict.fromkeys(n for e in needed for n in readings.OF_RULES.get(e.metric, ())):
-            fields = {"name": name, "top": _SERIES_MAX, "points": _POINTS_MAX}
+            fields = {"name": name, "points": _POINTS_MAX}
             found = await self._query(queries.SampleSeriesQuery, 1000 * window_s, **fields)
             interval.of_rules[name] = [each for each in found.series if each.name == name]
         refusing = [each for each in needed if each.metric == "refused-ratio"]

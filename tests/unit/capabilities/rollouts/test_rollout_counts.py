@@ -22,7 +22,7 @@ from ssgovern.capabilities.rollouts.model import Rollout, RolloutPlan
 from ssgovern.capabilities.rollouts.observer import Roster, TelemetryObserver
 from ssgovern.capabilities.rollouts.record import RolloutRecord, state_of
 from ssgovern.capabilities.telemetry.answers import MissingCollector
-from ssgovern.capabilities.telemetry.queries import QUERIES, SignsQuery, VersionsQuery
+from ssgovern.capabilities.telemetry.queries import VersionsQuery
 from ssgovern.collector.federation import parse_question
 from ssgovern.errors import UnavailableError
 from ssgovern.gateway.reporting.counting import routes_by_cluster
@@ -104,18 +104,6 @@ def test_a_cohort_has_the_signs_of_its_instances(stores: Stores) -> None:
     assert (new.total, new.signs, old.total, old.signs) == (5, {"4xx": 5}, 6, {})
 
 
-def test_an_older_collector_still_gives_the_calls(
-    stores: Stores, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.delitem(QUERIES, VersionsQuery.kind)
-    stores.send("report", report("web", attempts=[made(5, "b", "v2", 5)]))
-    _, new, _, routes, *_ = judged(stores)
-    assert (new.total, new.failed, new.signs, routes) == (5, 5, {}, None)
-    monkeypatch.delitem(QUERIES, SignsQuery.kind)
-    new = judged(stores).new
-    assert (new.total, new.failed, new.signs) == (5, 5, None)
-
-
 def on(route: str, count: int, version: str, status_class: int = 2, **fields: Any) -> Any:
     method, _, route = route.rpartition(" ")
     peer = "web" if fields.get("is_incoming") else "orders"
@@ -131,7 +119,6 @@ def test_a_route_has_the_failures_of_every_view_and_its_calls_once(stores: Store
     own = [on("GET /items/<int:item>", 10, "v2", is_incoming=True)]
     stores.send("report", report("orders", version="v2", calls=own))
     routes = judged(stores).routes
-    assert routes is not None
     name, new, old, is_guessed = routes["GET /items/{}"]
     assert (name, is_guessed) == ("GET /items/<int:item>", False)
     assert (new.total, new.failed, old.total) == (10, 1, 0)
@@ -149,7 +136,7 @@ def test_spans_count_304_as_a_success_and_a_message_as_a_job(stores: Stores) -> 
     stores.send("traces", spans_of("orders", *served, job, resource={"service.version": "v2"}))
     _, new, _, routes, *_ = judged(stores)
     assert (new.total, new.count("3xx"), new.count("jobs")) == (4, 1, 1)
-    assert {key: each.new.count("3xx") for key, each in (routes or {}).items()} == {
+    assert {key: each.new.count("3xx") for key, each in routes.items()} == {
         "/": 1,
         "mail": 0,
     }
@@ -177,7 +164,7 @@ def test_what_a_proxy_has_apportioned_is_not_judged(stores: Stores, fields: Any)
     _, new, _, routes, *_ = judged(stores, *listed, **fields)
     assert (new.total, new.failed, new.signs, new.latencies, routes) == (5, 2, {}, {}, {})
     _, new, _, routes, *_ = judged(stores, *listed)
-    assert (new.count("4xx"), list(routes or ())) == (3, ["/x"])
+    assert (new.count("4xx"), list(routes)) == (3, ["/x"])
 
 
 def test_thirty_rollouts_share_one_query_in_each_interval(stores: Stores) -> None:
@@ -214,10 +201,10 @@ def test_two_queries_give_the_baselines_of_200_callers(stores: Stores) -> None:
     """A callee and an ignored caller are left out, and so are all if a collector is too old."""
     asked, names = [], [f"caller-{n}" for n in range(201)]
 
-    async def if_known(query: Any) -> Any:
+    async def ask(query: Any) -> Any:
         asked.append(query)
         question = query.question(NOW_MS, None).model_dump_json().encode()
-        return stores.ask(parse_question(question)[0]) if len(asked) < 4 else None
+        return stores.ask(parse_question(question)[0])
 
     own = [on("GET /", n, "a", status, is_incoming=True) for n, status in ((27, 2), (3, 5))]
     for name in names:
@@ -227,7 +214,7 @@ def test_two_queries_give_the_baselines_of_200_callers(stores: Stores) -> None:
     key = {"namespace": "default", "group": "default", "service": "orders"}
     rollout = Rollout(**key, number=1, plan=plan, started_ms=0, since_ms=0, state="judging")
     reader, before = (
-        CallerCounts(SimpleNamespace(if_known=if_known)),
+        CallerCounts(SimpleNamespace(ask=ask)),
         [Interval(AT_MS, Calls(), Calls())],
     )
     watch, caution = asyncio.run(reader.watch(rollout, before))
@@ -235,8 +222,6 @@ def test_two_queries_give_the_baselines_of_200_callers(stores: Stores) -> None:
         names[1:], (0.1, "a")
     )
     assert (len(asked), caution) == (2, "")
-    watch, caution = asyncio.run(reader.watch(rollout, before))
-    assert (watch.callers, caution) == ({}, "no-callers")
 
 
 def test_a_version_that_only_spans_name_is_a_deployment(stores: Stores) -> None:
@@ -312,7 +297,7 @@ def test_marked_failures_count_only_if_both_versions_mark_alike(
         stores.send("report", body)
     stores.now_ms = NOW_MS
     interval = judged(stores)
-    [route] = (interval.routes or {}).values()
+    [route] = interval.routes.values()
     assert (interval.new.failed, interval.old.failed) == failed
     assert (route.new.failed, route.old.failed, route.new.total) == (*failed, 10)
     assert (interval.new.count("4xx"), interval.new.count("dependencies")) == (10, 0)

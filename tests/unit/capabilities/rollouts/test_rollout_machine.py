@@ -393,10 +393,10 @@ def test_a_sample_of_spans_holds_a_step_whose_traced_calls_all_failed() -> None:
     assert (run.rollout.percent, run.rollout.wait.kind) == (5, WaitKind.DOUBT)
 
 
-def test_older_collectors_leave_the_other_signs_out() -> None:
-    """A baseline that was read without signs is no comparison for the ones that come later."""
-    run, unsigned = Run(), WELL._replace(signs=None)
-    assert run.wait(600, unsigned, unsigned) == ("watching", 100)
+def test_a_baseline_that_was_stored_without_signs_leaves_them_out() -> None:
+    run = Run()
+    assert run.wait(600, WELL, WELL) == ("watching", 100)
+    run.rollout.tally.baseline_has_signs = False
     assert run.wait(700, SIGNS["error-logs"]) == ("done", 100)
 
 

@@ -12,13 +12,14 @@ from typing import Any
 
 import pytest
 
+from ssgovern.capabilities.rollouts import summary, wording
 from ssgovern.capabilities.rollouts.judging.intervals import Interval
 from ssgovern.capabilities.rollouts.judging.tally import Calls
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
 from ssgovern.capabilities.rollouts.model import Rollout
-from ssgovern.capabilities.rollouts.record import RolloutRecord, flat_fields, record_of, state_of
+from ssgovern.capabilities.rollouts.record import RolloutRecord, record_of, state_of
 from ssgovern.capabilities.rollouts.states import machine
-from ssgovern.capabilities.rollouts.view import state_shown, view_of
+from ssgovern.capabilities.rollouts.view import RolloutView, state_shown, view_of
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 
 SAMPLES = Path(__file__).parents[3] / "formats/rollouts.jsonl"
@@ -58,21 +59,38 @@ def test_a_record_is_written_again_as_its_release_wrote_it(name: str) -> None:
 
 
 @pytest.mark.parametrize("line", WITH_VIEWS)
-def test_the_view_keeps_every_released_field(line: Any) -> None:
+def test_the_view_keeps_the_values_of_its_fields(line: Any) -> None:
     view = view_of(opened(line))
     released = {
         name: {*value} if name == "takeover" and value else True
         for name, value in line["view"].items()
     }
-    assert json.loads(view.model_dump_json(include=released)) == line["view"]
-    assert len(line["view"]) == 66
-    assert state_shown(view) == opened(line)
+    shown = {name: line["view"][name] for name in RolloutView.model_fields}
+    assert json.loads(view.model_dump_json(include=released)) == shown
+
+
+@pytest.mark.parametrize("line", LINES)
+def test_the_view_has_all_that_a_command_says_of_a_rollout(line: Any) -> None:
+    def said(rollout: Rollout) -> list[object]:
+        texts = (wording.title, wording.steps, wording.warnings, wording.waiting, wording.stall)
+        others = (wording.kept_out, wording.hold, wording.readers, summary.notes)
+        times_ms = [rollout.since_ms + 60_000 * minutes for minutes in range(30)]
+        return [
+            *(text(rollout) for text in (*texts, *others)),
+            *(wording.time_left(rollout, now_ms) for now_ms in times_ms),
+            *(machine.is_stalled(rollout, now_ms) for now_ms in times_ms),
+        ]
+
+    assert said(state_shown(view_of(opened(line)))) == said(opened(line))
 
 
 def test_the_record_has_a_place_for_every_field_of_the_state() -> None:
     """A field that the record lacks would be lost after each round, without an error."""
-    fields = {name for line in WITH_VIEWS for name in flat_fields(opened(line))}
-    assert fields == RolloutRecord.model_fields.keys()
+    for line in WITH_VIEWS:
+        rollout = opened(line)
+        parts = rollout.setup, rollout.phase, rollout.fleet, rollout.marks, rollout.evidence
+        names = {name for part in (*parts, rollout.report) for name in part._fields}
+        assert names <= record_of(rollout).model_fields_set == RolloutRecord.model_fields.keys()
 
 
 @pytest.mark.parametrize(("calls", "end"), [(WELL, "done"), (FAILING, "rolled-back")])

@@ -18,7 +18,7 @@ from ssgovern.capabilities.configuration.console.searches import (
 )
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, ItemsFor
 from ssgovern.capabilities.configuration.validating.formats import claim_on
-from ssgovern.errors import LimitExceededError, SsGovernError, UnsupportedTypeError
+from ssgovern.errors import LimitExceededError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
@@ -92,16 +92,14 @@ async def items(site: Site, call: ConsoleCall) -> View:
     stored = ItemsFor.request(site, call.scope)
     stored.reach(filters.ns)
     survey = await survey_of(site, call)
-    found = None if owner else await find(call, stored, _request(filters))
-    is_upgrading = isinstance(found, UnsupportedTypeError)
     if isinstance(survey, SsGovernError):
         survey = Survey({}, [])
-    if found is None or is_upgrading:
-        place = (owner or ServiceKey(filters.ns or DEFAULT_NAMESPACE, filters.group, ""))[:2]
-        filters = filters._replace(ns=place[0], group=place[1] or DEFAULT_GROUP)
-        found = await _of_one_group(call, stored, filters, owner)
+    if owner:
+        filters = filters._replace(ns=owner.namespace, group=owner.group)
+        found = await _of_service(call, stored, filters, owner)
         waiting = await waiting_in(call, stored, filters.ns, filters.group)
     else:
+        found = await find(call, stored, _request(filters))
         waiting = [e for e in survey.waiting if filters.covers(e.item.namespace, e.item.group)]
     fault = renderer.fault(found) if isinstance(found, SsGovernError) else ""
     if isinstance(found, SsGovernError):
@@ -120,7 +118,7 @@ async def items(site: Site, call: ConsoleCall) -> View:
     view.pieces["config-groups"] = renderer.piece("config_groups", filters, groups)
     view.pieces["config-waiting"] = renderer.piece("config_waiting", waiting)
     view.pieces["config-pager"] = renderer.piece(
-        "config_pager", filters, owner, found, here, bool(elsewhere), is_upgrading
+        "config_pager", filters, owner, found, here, bool(elsewhere)
     )
     view.pieces["config-empty"] = renderer.piece(
         "config_empty",
@@ -168,20 +166,20 @@ def _request(filters: Listing) -> pb.FindConfigRequest:
     )
 
 
-async def _of_one_group(
-    call: ConsoleCall, stored: ItemsFor, filters: Listing, owner: ServiceKey | None
+async def _of_service(
+    call: ConsoleCall, stored: ItemsFor, filters: Listing, owner: ServiceKey
 ) -> Found | SsGovernError:
-    """List a service's own items, or what nodes of an earlier release can list."""
+    """List a service's own items."""
     request = pb.ListConfigRequest(
         namespace=filters.ns,
         group=filters.group,
-        prefix=f"@{owner.service}/" if owner else filters.q,
+        prefix=f"@{owner.service}/",
         search=filters.text,
         page_size=limits.CONSOLE_PAGE,
         page_token=filters.after.service,
     )
     found = await list_by_prefix(call, stored, request)
-    if owner is None or isinstance(found, SsGovernError):
+    if isinstance(found, SsGovernError):
         return found
     # Items in a capability's format, such as rules, have pages of their own.
     return found._replace(items=[e for e in found.items if claim_on(e.item.service) is None])

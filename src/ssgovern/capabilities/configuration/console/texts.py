@@ -38,10 +38,6 @@ TEXTS = {
     ),
     "config_none_here": Text("No items here", "此处没有配置项"),
     "config_elsewhere": Text("There are items in:", "配置项位于："),
-    "config_upgrading": Text(
-        "Until all nodes are upgraded, this shows only {ns} / {group}, and names by their start.",
-        "所有节点升级完成之前，仅显示 {ns} / {group}，且只按名称开头搜索。",
-    ),
     "config_continue": Text("Continue", "继续"),
     "config_new_namespace": Text(
         "The namespace {ns} does not exist yet: publishing creates it.",

@@ -16,7 +16,8 @@ import click
 from ssgovern.capabilities.configuration.inbox import OtherProposal
 from ssgovern.capabilities.rollouts import limits, summary, view, wording
 from ssgovern.capabilities.rollouts.judging import signals
-from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, Rollout, RolloutEvent
+from ssgovern.capabilities.rollouts.model import PROMOTED, Rollout, RolloutEvent
+from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 from ssgovern.cli.authors import shown_authors
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK

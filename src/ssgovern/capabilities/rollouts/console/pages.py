@@ -13,9 +13,10 @@ from ssgovern.capabilities.rollouts import bodies, summary, wording
 from ssgovern.capabilities.rollouts.console import charts, deployments
 from ssgovern.capabilities.rollouts.http import operations_for
 from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
-from ssgovern.capabilities.rollouts.model import ALL, AWAITING_ROLLOUT, Rollout
+from ssgovern.capabilities.rollouts.model import AWAITING_ROLLOUT, Rollout
 from ssgovern.capabilities.rollouts.operations import awaits_approval_by, changed_item
 from ssgovern.capabilities.rollouts.step_parser import read_steps
+from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.instance import version_of

@@ -17,8 +17,9 @@ from ssgovern.capabilities.rollouts.judging.callers import CallerInterval, Calle
 from ssgovern.capabilities.rollouts.judging.intervals import Interval, aligned
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, CallSum
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import ALL, Alone, Rollout, RolloutEvent, RolloutPlan
+from ssgovern.capabilities.rollouts.model import Alone, Rollout, RolloutEvent, RolloutPlan
 from ssgovern.capabilities.rollouts.states import machine
+from ssgovern.capabilities.rollouts.steps import ALL, LAST
 from ssgovern.model import ServiceKey
 
 _SECOND_LOOK_MS = 120_000
@@ -32,7 +33,7 @@ class DeploymentComparison:
     def __init__(self, key: ServiceKey, deployment: model.Deployment) -> None:
         self.deployment = deployment
         self.through_ms = aligned(deployment.started_ms) - limits.ROLLOUT_BASELINE_MS
-        plan, at_ms = RolloutPlan(to=deployment.version, steps=[ALL]), deployment.started_ms
+        plan, at_ms = RolloutPlan(to=deployment.version, steps=[LAST]), deployment.started_ms
         old = deployment.old_versions, deployment.old_instances
         self.rollout = Rollout(*key, 0, plan, at_ms, at_ms, "preparing", *old)
         self.rollout.mode = Alone()
@@ -132,7 +133,7 @@ def _by_routes(interval: Interval) -> Interval:
         summed = CallSum.of(*routes)
         return own if own.total >= summed.calls else summed.as_calls()._replace(signs=own.signs)
 
-    routes = (interval.routes or {}).values()
+    routes = interval.routes.values()
     return interval._replace(
         new=total(interval.new, [each.new for each in routes]),
         old=total(interval.old, [each.old for each in routes]),

@@ -94,7 +94,7 @@ def frozen(before: Sequence[Interval]) -> Baseline:
     return Baseline(
         before=_sum(before),
         intervals=len(before),
-        has_signs=all(each.old.signs is not None for each in before),
+        has_signs=True,
         through_ms=before[-1].start_ms + limits.ROLLOUT_INTERVAL_MS if before else 0,
     )
 

@@ -12,7 +12,8 @@ from ssgovern.capabilities.rollouts.judging.baseline import PROMPT_MS
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch, WatchedCaller
 from ssgovern.capabilities.rollouts.judging.intervals import aligned
 from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
-from ssgovern.capabilities.rollouts.model import ALL, HarmedCaller, Rollout
+from ssgovern.capabilities.rollouts.model import HarmedCaller, Rollout
+from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 
 _WITH_SHIFT, _LATER, _PROVEN = 2, 1, 4
@@ -95,7 +96,7 @@ def weigh_recovery(rollout: Rollout, watch: CallerWatch, seen: Seen) -> Verdict 
     if most >= _OWN_WITHDRAWALS_MAX or watch.withdrawals >= _WITHDRAWALS_MAX:
         return Wait(WaitKind.CALLER_AGAIN)
     withdrawn_ms = next((e.time_ms for e in rollout.events[::-1] if e.caller), rollout.since_ms)
-    for start_ms, calls, _ in seen.callers:
+    for start_ms, calls in seen.callers:
         watch.through_ms = start_ms + limits.ROLLOUT_INTERVAL_MS
         for name, stake in [*watch.suspects.items()]:
             caller = watch.callers[name]

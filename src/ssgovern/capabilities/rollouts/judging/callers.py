@@ -40,8 +40,6 @@ class CallerInterval(NamedTuple):
     start_ms: int
     calls: Mapping[str, Mapping[str, Calls]]
     """By caller, and by the caller's version."""
-    is_counted: bool = True
-    """False if a collector is too old to count them."""
 
 
 @dataclass(slots=True)

@@ -21,7 +21,8 @@ from ssgovern.capabilities.rollouts.judging.intervals import (
 from ssgovern.capabilities.rollouts.judging.signals import SIGNALS, SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, Calls, Tally
 from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
-from ssgovern.capabilities.rollouts.model import ALL, Rollout
+from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.steps import ALL, splits_traffic
 from ssgovern.capabilities.rollouts.waits import NO_WAIT, Wait, WaitKind
 
 NO_CALLS_MS = 3 * limits.ROLLOUT_INTERVAL_MS
@@ -107,7 +108,7 @@ def _add_counts(
             interval = Interval(start_ms, Calls(), Calls())
         is_complete = end_ms <= seen.now_ms - limits.ROLLOUT_LAG_MS
         if not is_complete:
-            tally = tally.copied(interval.routes or ())
+            tally = tally.copied(interval.routes)
         excused = _excused(rollout, tally, end_ms)
         # Calls may be missing from an interval for other reasons than the new version.
         has_gap = min(interval.gap_until_ms, end_ms) > rollout.shifted_ms
@@ -141,7 +142,7 @@ def has_incoming_calls(interval: Interval) -> bool:
 
 def _note_calls(rollout: Rollout, interval: Interval) -> None:
     """Find out whether the service is a worker. One call shows for good that it is none."""
-    # An older node has stored the calls that it saw, but not `has_calls`.
+    # A record of an early format has the calls that were seen, but not `has_calls`.
     has_earlier = rollout.evidence.stuck or rollout.tally.old.calls > rollout.tally.old.bad("jobs")
     is_late = interval.start_ms >= rollout.setup.started_ms + NO_CALLS_MS
     if has_incoming_calls(interval) or has_earlier:
@@ -155,7 +156,7 @@ def circumstances(rollout: Rollout) -> Circumstances:
     # A few sticky users, or a balancer's hash, may all choose the old version.
     is_drawn = rollout.percent == ALL or not (rollout.sticky or plan.config)
     has_slow_callers = any(each.kind == "callers" for each in rollout.setup.warnings)
-    has_steps = bool(plan.config) or any(each != "confirm" for each in plan.steps[:-1])
+    has_steps = bool(plan.config) or splits_traffic(plan.steps)
     was_withdrawn = any(each.sign == "slow" for each in rollout.events)
     return Circumstances(
         new_instances=rollout.fleet.running_new or 1,

@@ -6,7 +6,8 @@ from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import baseline, judge, routes, warm_up
 from ssgovern.capabilities.rollouts.judging.evidence import NO_CALLS_MS, circumstances
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import ALL, Rollout
+from ssgovern.capabilities.rollouts.model import Rollout
+from ssgovern.capabilities.rollouts.steps import ALL, splits_traffic
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 
 QUIET_STEPS = 2.5
@@ -39,7 +40,7 @@ def lacks(rollout: Rollout, doubtful: Wait | None) -> Wait | None:
     if rollout.evidence.is_worker and judge.is_idle(tally):
         return Wait(WaitKind.IDLE)
     # A quiet step may widen, since a wider one sees more calls. The last comparison may not.
-    may_widen = any(each not in ("confirm", ALL) for each in plan.steps[rollout.step + 1 :])
+    may_widen = splits_traffic(plan.steps[rollout.step + 1 :])
     is_quiet = may_widen and judged_s >= QUIET_STEPS * plan.step_s
     has_enough = rollout.step_calls >= (1 if is_quiet else plan.calls)
     has_enough |= is_quiet and rollout.may_keep_browsers and not tally.waiting

@@ -31,8 +31,8 @@ class Interval(NamedTuple):
     start_ms: int
     new: Calls
     old: Calls
-    routes: Mapping[str, RouteCalls] | None = {}
-    """The same calls by the key of their route; None if a collector is too old for them."""
+    routes: Mapping[str, RouteCalls] = {}
+    """The same calls by the key of their route."""
     whole: Calls | None = None
     """Both versions' calls, if a proxy knows more about them together than about each."""
     gap_until_ms: int = 0

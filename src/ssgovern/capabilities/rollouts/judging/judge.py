@@ -50,7 +50,7 @@ def add(tally: Tally, interval: Interval, given: Circumstances) -> Strike | None
     unknown = routes.add(tally, interval, given)
     usual = _usual(tally)
     new, old = _count_slow(tally, interval, usual, unknown, given)
-    skipped = {*given.ignored, *(() if _has_signs(tally, interval) else signals.COUNTED)}
+    skipped = {*given.ignored, *(() if _has_signs(tally) else signals.COUNTED)}
     skipped |= {"ejected"} if tally.is_ejection_shared else set()
     expected = _expected(tally, interval, usual, given)
     for signal in signals.SIGNALS:
@@ -131,7 +131,6 @@ def _add_to_baseline(tally: Tally, interval: Interval, given: Circumstances) -> 
     tally.baseline_intervals += 1
     has_passed = interval.new.total and given.was_side_by_side
     tally.baseline_has_gaps |= not (interval.old.total or has_passed)
-    tally.baseline_has_signs &= interval.old.signs is not None
 
 
 def _add_to_totals(tally: Tally, interval: Interval, given: Circumstances) -> None:
@@ -194,9 +193,9 @@ def _count_slow(
     return new, old
 
 
-def _has_signs(tally: Tally, interval: Interval) -> bool:
-    is_comparable = tally.baseline_has_signs or not tally.baseline_until_ms
-    return is_comparable and interval.new.signs is not None
+def _has_signs(tally: Tally) -> bool:
+    """Whether signals can be compared. A baseline stored in an early format has none."""
+    return tally.baseline_has_signs or not tally.baseline_until_ms
 
 
 # --- judging -------------------------------------------------------------------------------

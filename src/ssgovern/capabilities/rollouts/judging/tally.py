@@ -28,12 +28,12 @@ class Calls(NamedTuple):
     failed: int = 0
     latencies: Mapping[float, int] = {}
     """The number of calls by their duration in milliseconds."""
-    signs: Mapping[str, int] | None = {}
-    """The counts of the collectors' signals; None if a collector is too old for them."""
+    signs: Mapping[str, int] = {}
+    """The counts of the collectors' signals."""
 
     def count(self, signal: str) -> int:
         """Return the count of one of the collectors' signals."""
-        return (self.signs or {}).get(signal, 0)
+        return self.signs.get(signal, 0)
 
 
 class Record(BaseModel):
@@ -83,7 +83,7 @@ class CallSum:
         self.failed += calls.failed
         for duration_ms, count in calls.latencies.items():
             self.latencies[duration_ms] = self.latencies.get(duration_ms, 0) + count
-        for name, count in (calls.signs or {}).items():
+        for name, count in calls.signs.items():
             if name == "traced":
                 self.traced += count
             elif count and name in _SUMMED:

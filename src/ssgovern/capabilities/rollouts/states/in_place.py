@@ -6,7 +6,7 @@ from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import evidence
 from ssgovern.capabilities.rollouts.judging.gates import QUIET_STEPS, STALLED_MS, lacks
 from ssgovern.capabilities.rollouts.judging.verdict import Seen
-from ssgovern.capabilities.rollouts.model import ALL, Alone, Decided, Rollout, SideBySide
+from ssgovern.capabilities.rollouts.model import Alone, Decided, Rollout, SideBySide
 from ssgovern.capabilities.rollouts.states.table import Transition
 from ssgovern.capabilities.rollouts.states.transitions import (
     PAUSE_MS_MIN,
@@ -17,6 +17,7 @@ from ssgovern.capabilities.rollouts.states.transitions import (
     maybe_renew_lease,
     prepare,
 )
+from ssgovern.capabilities.rollouts.steps import ALL, Confirmation
 from ssgovern.capabilities.rollouts.waits import Wait, WaitKind
 
 _ALONE_MS = 2 * limits.ROLLOUT_INTERVAL_MS
@@ -43,7 +44,7 @@ def is_left_alone(rollout: Rollout, now_ms: int) -> bool:
 def go_alone(rollout: Rollout, now_ms: int) -> None:
     """Skip the remaining steps, but not the decision of a person."""
     steps = rollout.plan.steps
-    is_on_hold = rollout.is_on_hold or "confirm" in steps[rollout.step :]
+    is_on_hold = rollout.is_on_hold or Confirmation() in steps[rollout.step :]
     rollout.phase = rollout.running._replace(percent=ALL, needed=0, is_on_hold=is_on_hold)
     prepare(rollout, Transition.GO_ALONE, len(steps) - 1, now_ms)
     rollout.mode = Alone(rollout.mode.replaced_ms)

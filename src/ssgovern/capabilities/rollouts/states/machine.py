@@ -11,7 +11,7 @@ the grace period, and the other version has a healthy instance.
 
 from __future__ import annotations
 
-from typing import Literal
+from typing import Literal, assert_never
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import caller_blame, evidence
@@ -22,7 +22,7 @@ from ssgovern.capabilities.rollouts.judging.gates import (
     lacks_readers,
 )
 from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
-from ssgovern.capabilities.rollouts.model import ALL, DOUBTFUL_PORTS, Cause, Decided, Rollout
+from ssgovern.capabilities.rollouts.model import DOUBTFUL_PORTS, Cause, Decided, Rollout
 from ssgovern.capabilities.rollouts.states import in_place
 from ssgovern.capabilities.rollouts.states.table import Transition
 from ssgovern.capabilities.rollouts.states.transitions import (
@@ -40,6 +40,7 @@ from ssgovern.capabilities.rollouts.states.transitions import (
     shift,
     withdraw,
 )
+from ssgovern.capabilities.rollouts.steps import ALL, LAST, Confirmation, Share, Step
 from ssgovern.capabilities.rollouts.waits import NO_WAIT, URGENT, Wait, WaitKind
 from ssgovern.errors import NotFoundError, RevisionConflictError
 
@@ -243,7 +244,7 @@ def _promote(rollout: Rollout, now_ms: int, by: str, *, to_the_end: bool) -> Non
 
 def _proceed(rollout: Rollout, seen: Seen) -> None:
     now_ms, step = seen.now_ms, rollout.plan.steps[rollout.step]
-    is_judged = step != ALL or rollout.plan.watch_s
+    is_judged = step != LAST or rollout.plan.watch_s
     doubtful = rollout.report.cautions.get(DOUBTFUL_PORTS)
     if rollout.state in ("starting", "shifting") and seen.behind is not None:
         rollout.wait = seen.behind
@@ -253,7 +254,7 @@ def _proceed(rollout: Rollout, seen: Seen) -> None:
         rollout.fleet = rollout.fleet._replace(old_instances=old, wanted_old=old)
         prepare(rollout, Transition.PREPARE, 0, now_ms)
     elif rollout.state == "shifting":
-        enter(rollout, Transition.WATCH if step == ALL else Transition.JUDGE, now_ms)
+        enter(rollout, Transition.WATCH if step == LAST else Transition.JUDGE, now_ms)
     elif rollout.state == "preparing" and seen.new < rollout.wanted_new:
         await_instances(rollout, now_ms)
     elif rollout.state == "held":
@@ -265,10 +266,7 @@ def _proceed(rollout: Rollout, seen: Seen) -> None:
     elif rollout.holding_alarms and not _is_retry(rollout):
         rollout.wait = Wait(WaitKind.CRITICAL)
     elif rollout.state == "preparing":
-        if step == "confirm":
-            enter(rollout, Transition.ASK_PERSON, now_ms)
-        elif not rollout.is_on_hold:
-            shift(rollout, step, now_ms)
+        _take_step(rollout, step, now_ms)
     elif (
         lacking := lacks_readers(rollout, seen)
         or lacks(rollout, seen.doubtful)
@@ -277,16 +275,27 @@ def _proceed(rollout: Rollout, seen: Seen) -> None:
         rollout.wait = lacking
     elif rollout.is_on_hold:
         return
-    elif step == ALL:
+    elif step == LAST:
         decide(rollout, Transition.PROMOTE, now_ms)
     else:
         prepare(rollout, Transition.PASS_STEP, rollout.step + 1, now_ms)
 
 
+def _take_step(rollout: Rollout, step: Step, now_ms: int) -> None:
+    match step:
+        case Confirmation():
+            enter(rollout, Transition.ASK_PERSON, now_ms)
+        case Share(percent):
+            if not rollout.is_on_hold:
+                shift(rollout, percent, now_ms)
+        case _:
+            assert_never(step)
+
+
 def _is_retry(rollout: Rollout) -> bool:
     """Whether the next shift only repeats a share. The first try's alarm must not delay that."""
     step = rollout.plan.steps[rollout.step]
-    return not rollout.percent and any(each.percent == step for each in rollout.events)
+    return not rollout.percent and any(Share(each.percent) == step for each in rollout.events)
 
 
 def _pause(rollout: Rollout, seen: Seen) -> None:

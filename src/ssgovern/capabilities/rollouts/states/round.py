@@ -128,20 +128,10 @@ def _note_dubbo_ports(rollout: Rollout, read: RoundInput) -> None:
 
 
 def _note_cautions(rollout: Rollout, seen: Seen) -> None:
-    if seen.counts is not None:
-        cautions = rollout.report.cautions.items()
-        kept = {kind: each for kind, each in cautions if kind not in ("collector", "routes")}
-        rollout.report = rollout.report._replace(cautions=kept)
-        if any(each.new.signs is None for each in seen.counts):
-            rollout.caution("collector")
-        elif any(each.routes is None for each in seen.counts):
-            rollout.caution("routes")
-        if any(each.whole for each in seen.counts):
-            rollout.caution("apportioned")
+    if any(each.whole for each in seen.counts or ()):
+        rollout.caution("apportioned")
     if seen.caller_caution:
         rollout.caution(seen.caller_caution)
-    if not all(each.is_counted for each in seen.callers):
-        rollout.caution("no-callers")
 
 
 def _plan_changes(rollout: Rollout, read: RoundInput) -> list[Publish | steering.Mark]:

@@ -18,7 +18,8 @@ from typing import NamedTuple
 
 from ssgovern import limits as core_limits
 from ssgovern.capabilities.rollouts import limits
-from ssgovern.capabilities.rollouts.model import ALL, PROMOTED, ROLLED_BACK, Rollout
+from ssgovern.capabilities.rollouts.model import PROMOTED, ROLLED_BACK, Rollout
+from ssgovern.capabilities.rollouts.steps import ALL
 from ssgovern.capabilities.rules.checking.overlap import KEEPING_OUT
 from ssgovern.capabilities.rules.store import ROLLOUT_AUTHOR
 from ssgovern.model import Instance, Status

@@ -11,15 +11,9 @@ from collections.abc import Sequence
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging import evidence
 from ssgovern.capabilities.rollouts.judging.verdict import Seen, Verdict
-from ssgovern.capabilities.rollouts.model import (
-    ALL,
-    ROLLED_BACK,
-    Cause,
-    Rollout,
-    RolloutEvent,
-    moved,
-)
+from ssgovern.capabilities.rollouts.model import ROLLED_BACK, Cause, Rollout, RolloutEvent, moved
 from ssgovern.capabilities.rollouts.states.table import Transition
+from ssgovern.capabilities.rollouts.steps import ALL, Share, percentages
 from ssgovern.capabilities.rollouts.waits import NO_WAIT, Wait, WaitKind
 
 _STRIKES_MAX = 2
@@ -39,7 +33,8 @@ def act_on(rollout: Rollout, verdict: Verdict, now_ms: int) -> None:
     else:
         if verdict.kind == "strike" and rollout.percent == ALL and not verdict.reader:
             # A baseline cannot tell a bad version from an outage, so compare side by side again.
-            shares = [n for n, each in enumerate(rollout.plan.steps[:-1]) if each != "confirm"]
+            earlier = rollout.plan.steps[:-1]
+            shares = [index for index, step in enumerate(earlier) if isinstance(step, Share)]
             rollout.step = shares[-1] if shares else rollout.step
         withdraw(rollout, now_ms, verdict.cause)
     event = rollout.events[-1]
@@ -70,9 +65,10 @@ def prepare(
 ) -> None:
     """Ask for the instances that a step needs."""
     rollout.step = step
-    percent = next(each for each in rollout.plan.steps[step:] if each != "confirm")
+    percent = percentages(rollout.plan.steps[step:])[0]
+    is_share = isinstance(rollout.plan.steps[step], Share)
     # A person who is asked before the first share wants to try the new instances.
-    if not rollout.plan.config and (rollout.plan.steps[step] != "confirm" or not rollout.percent):
+    if not rollout.plan.config and (is_share or not rollout.percent):
         wanted = max(rollout.wanted_new, rollout.instances_for(percent))
         rollout.fleet = rollout.fleet._replace(wanted_new=wanted)
     enter(rollout, how, now_ms, cause, by=by)
@@ -103,7 +99,7 @@ def retry(rollout: Rollout, now_ms: int, cause: Cause = "", by: str = "") -> Non
     evidence.begin_try(rollout, now_ms)
     # A strike during a `confirm`, or before the next share, is against the last share.
     tried = rollout.last_share
-    step = rollout.plan.steps.index(tried) if 0 < tried < ALL else rollout.step
+    step = rollout.plan.steps.index(Share(tried)) if 0 < tried < ALL else rollout.step
     prepare(rollout, Transition.RETRY, step, now_ms, cause, by)
 
 
@@ -136,7 +132,7 @@ def discard(rollout: Rollout, now_ms: int, by: str) -> None:
 
 
 def keep_out(rollout: Rollout) -> None:
-    """Keep a rolled-back version out, also one that an older node has rolled back."""
+    """Keep a rolled-back version out, also if a record of an early format lacks the mark."""
     if rollout.state in ROLLED_BACK and not rollout.marks.is_tidy:
         _add_kept_out(rollout, [rollout.plan.to])
 

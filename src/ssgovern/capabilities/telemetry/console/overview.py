@@ -42,7 +42,7 @@ from ssgovern.capabilities.telemetry.queries import (
     TopologyQuery,
 )
 from ssgovern.capabilities.telemetry.service import lacks_collector, visible_in
-from ssgovern.errors import SsGovernError, UnsupportedTypeError
+from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
@@ -55,8 +55,8 @@ T = TypeVar("T")
 _SHOWN, _CHANGES_SHOWN = 12, 6
 _NAMED = 3
 _NAMESPACES_MAX = 32
-_SERVICES_MAX, _EDGES_MAX = 5_000, 500
-"""The most services from an older collector, and the most edges that explain slow services."""
+_EDGES_MAX = 500
+"""The most edges that explain slow services."""
 _CHANGES_RANGE = "6h"
 _TROUBLES_LEAD_S = 1.0
 _REFUSED_SHARE, _REFUSED_CALLS_MIN = 0.1, 20
@@ -129,7 +129,7 @@ async def _alarms_of_service(site: Site, call: ConsoleCall, key: ServiceKey) -> 
 
 async def _graph(visit: PageVisit, window: TimeWindow) -> CallGraph:
     """Return all services, and only the edges that may show why a service is slow."""
-    every = ServiceCallsQuery(**visit.scope(window), top=_SERVICES_MAX)
+    every = ServiceCallsQuery(**visit.scope(window))
     found = await visit.ask(every.focused(is_whole=True, has_callers=False))
     bounds, edges = visit.address.bounds, []
     if slow := [each.service for each in found.services if bounds.of(each.service).is_slow(each)]:
@@ -141,22 +141,15 @@ async def _graph(visit: PageVisit, window: TimeWindow) -> CallGraph:
 async def _troubles_in(visit: PageVisit) -> Troubles:
     await visit.load_bounds()
     at, window = visit.address, visit.window("1m", settled=True)._replace(until_ms=visit.now_ms + 1)
-    calls, missing = await _graph(visit, window), []
-    if calls.more:
-        missing.append("an older collector judges only the busiest services: upgrade it")
+    calls = await _graph(visit, window)
     judged = graph.judged(calls, at.bounds).values()
-    try:
-        of_rules = RuleCountsQuery(**visit.scope(window)).focused(is_whole=True)
-        counts = (await visit.ask(of_rules)).counts
-    except UnsupportedTypeError as error:
-        # The collector is older than this node. Its calls are still worth showing.
-        counts = []
-        missing.append(error.message)
+    of_rules = RuleCountsQuery(**visit.scope(window)).focused(is_whole=True)
+    counts = (await visit.ask(of_rules)).counts
     received = {each.service: each.calls for each in calls.services}
     ratios = refused_ratios(received, {}, counts, _REFUSED_CALLS_MIN)
     return Troubles(
         [Trouble(at, each) for each in judged if each.condition in ("failing", "slow")],
-        missing + [f"{id_}: {reason}" for id_, reason in visit.missing.items()],
+        [f"{id_}: {reason}" for id_, reason in visit.missing.items()],
         [(at.namespace, each) for each in received],
         [(at.namespace, each) for each in ratios if ratios[each] > _REFUSED_SHARE],
     )

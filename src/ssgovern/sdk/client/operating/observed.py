@@ -257,10 +257,7 @@ class EventFilter:
         )
 
     def matches(self, event: Event) -> bool:
-        """Return whether an event passes this filter.
-
-        The client must apply the filter too, because older nodes ignore it.
-        """
+        """Return whether an event passes this filter."""
         text = self.text.casefold()
         service = event.key.service.casefold() if event.key is not None else ""
         return (
