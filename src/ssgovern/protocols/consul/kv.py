@@ -264,11 +264,10 @@ class KeyRoutes:
             write = KeyWrite(None, cas=call.number("cas"))
             return TRUE if await self._store.write(call.caller, key, write) else FALSE
         guards.DELETE.check(self._context.actor(call.caller), SOMEWHERE)
-        keys = [each.key for each in await self._store.read_prefix(key, values=False)]
-        if not all(self._allows(call, PUBLISH, each) for each in keys):
+        keys = await self._store.read_prefix(key, values=False)
+        if not all(self._allows(call, PUBLISH, each.key) for each in keys):
             raise PermissionDeniedError(f"not all keys under {key!r} may be deleted")
-        self._store.warn_of_tree_deletion(call.caller, keys)
-        for each in keys:
+        for each in self._store.deletable(call.caller, key, keys):
             # There may be very many keys, so extend the request's deadline for each deletion.
             async with call.request.waiting(0, lambda: None):
                 await self._store.write(call.caller, each, KeyWrite(None))
@@ -302,9 +301,6 @@ class KeyRoutes:
         if plan.errors:
             errors = [{"OpIndex": at, "What": what} for at, what in plan.errors.items()]
             return json_response({"Results": None, "Errors": errors}, 409)
-        trees = tuple(each.key for each in operations if each.verb == "delete-tree")
-        deleted = [k for k, e in plan.changes.items() if e.value is None and k.startswith(trees)]
-        self._store.warn_of_tree_deletion(call.caller, deleted)
         results = [
             {"KV": _document(key, state if shows_value else state._replace(value=b""))}
             for key, state, shows_value in plan.results

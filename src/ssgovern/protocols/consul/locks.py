@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from ssgovern.protocols.consul.entries import index_of
 from ssgovern.protocols.consul.fields import parse_unsigned
-from ssgovern.protocols.consul.labels import CREATE_INDEX, FLAGS, LOCK_INDEX, SESSION
+from ssgovern.protocols.consul.labels import CREATE_INDEX, CREATED, FLAGS, LOCK_INDEX, SESSION
 
 _DELAY = "consul.lock-delay-ms"
 _BEHAVIOR = "consul.behavior"
@@ -118,6 +118,8 @@ def decide_write(state: KeyState, write: KeyWrite, now_ms: int) -> KeyChange | b
         return True
     if state.exists:
         _set_number(labels, CREATE_INDEX, state.create_index)
+    else:
+        labels[CREATED] = "true"
     return KeyChange(write.value, labels, comment)
 
 

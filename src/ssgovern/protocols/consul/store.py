@@ -28,11 +28,11 @@ from ssgovern.errors import (
     RevisionConflictError,
     SsGovernError,
 )
-from ssgovern.model import ServiceKey, valid_key
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, valid_key
 from ssgovern.protocols.consul import limits as consul_limits
 from ssgovern.protocols.consul import locks, names
 from ssgovern.protocols.consul.key_copy import KeyCopy
-from ssgovern.protocols.consul.labels import SESSION
+from ssgovern.protocols.consul.labels import OF_KEYS, SESSION
 from ssgovern.protocols.consul.locks import KeyChange, KeyState, KeyWrite
 from ssgovern.protocols.consul.session_rights import SessionRights
 from ssgovern.protocols.consul.sessions import ConsulSessions, holder_of
@@ -87,7 +87,6 @@ class KeyStore:
         self._as_node = ItemsFor.client(context, _NOBODY).unrestricted()
         self._sessions = sessions
         self._namespace, self._group = settings.namespace, settings.kv_group
-        self._is_group_chosen = "kv_group" in settings.model_fields_set
         self._warnings = HourlyWarnings(_logger)
         self.copy = KeyCopy(context, self._namespace, self._group)
         every_key = ServiceKey(self._namespace, self._group, "*")
@@ -150,7 +149,7 @@ class KeyStore:
     async def read_prefix(self, prefix: str, *, values: bool) -> list[StoredKey]:
         """Return the keys that start with `prefix`, sorted.
 
-        If `values` is False, only the key names in the result are meaningful.
+        If `values` is False, only the names and labels in the result are meaningful.
         """
         found = await self._collect(prefix, values=values)
         if not (values and any(each.key.endswith(_SEMAPHORE) for each in found)):
@@ -185,7 +184,7 @@ class KeyStore:
         if await self._is_abandoned(key, labels.get(SESSION, "")):
             return await self.read(key)
         if not values:
-            return StoredKey(key, KeyState(exists=True))
+            return StoredKey(key, KeyState(exists=True, labels=labels))
         pushed = self.copy.versions.get(key)
         if pushed is None or pushed.revision != revision or pushed.content_elsewhere:
             return await self.read(key)
@@ -247,18 +246,33 @@ class KeyStore:
                     return True
         raise _too_busy(key)
 
-    def warn_of_tree_deletion(self, caller: Caller, keys: Sequence[str]) -> None:
-        """Name the keys of a recursive delete, unless an operator has chosen their group."""
-        if keys and not self._is_group_chosen:
-            more = f" and {len(keys) - _NAMED_MAX} more" if len(keys) > _NAMED_MAX else ""
-            self._warnings.warn(
-                "a recursive delete by the Consul client at %s covers %s in the default group,"
-                " where other programs keep their configuration too. `ss-govern changes` shows how"
-                " to restore items. Set consul.kv_group to a group of its own, or to `default` if"
-                " you mean to share it",
-                caller.address,
-                ", ".join(keys[:_NAMED_MAX]) + more,
+    def deletable(self, caller: Caller, prefix: str, keys: Sequence[StoredKey]) -> list[str]:
+        """Return those of the keys under a prefix that a recursive delete removes.
+
+        The empty prefix stands for Consul's own keys. Any other raises PermissionDeniedError if it
+        covers an item that is not one of them.
+        """
+        kept = [each.key for each in keys if not self._is_own(each)]
+        more = f" and {len(kept) - _NAMED_MAX} more" if len(kept) > _NAMED_MAX else ""
+        named = ", ".join(kept[:_NAMED_MAX]) + more
+        if kept and prefix:
+            raise PermissionDeniedError(
+                f"{prefix!r} covers rules or other programs' items ({named}), so nothing was"
+                " deleted: use a longer prefix, or delete those by name first"
             )
+        if kept:
+            self._warnings.warn(
+                "the Consul client at %s deletes all keys. These stay, because they are rules or"
+                " other programs' items: %s",
+                caller.address,
+                named,
+            )
+        return [each.key for each in keys if self._is_own(each)]
+
+    def _is_own(self, found: StoredKey) -> bool:
+        if found.key.startswith("@"):
+            return False
+        return self._group != DEFAULT_GROUP or not OF_KEYS.isdisjoint(found.state.labels)
 
     async def _prepare_lock(self, key: str) -> None:
         if self._is_protected(key):
@@ -283,6 +297,7 @@ class KeyStore:
                 await queues.enter_async_context(self._writing.setdefault(key, asyncio.Lock()))
             for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
                 found = await self._read_for(operations)
+                spared = self._spared(caller, operations, found)
                 holders = {}
                 for each in (each for each in operations if each.verb == "lock"):
                     await self._prepare_lock(each.key)
@@ -291,7 +306,8 @@ class KeyStore:
                         holders[each.session] = holder_of(session)
                 states = {key: each.state for key, each in found.items()}
                 now_ms = self._context.backend.runtime.wall_ms()
-                plan = admit(decide_transaction(operations, states, holders, now_ms), found)
+                plan = decide_transaction(operations, states, holders, now_ms, spared)
+                plan = admit(plan, found)
                 numbers = await self._publish_all(items, found, plan.changes)
                 if numbers is None:
                     continue
@@ -302,6 +318,16 @@ class KeyStore:
                         plan.results[at] = result._replace(state=state)
                 return plan
         raise _too_busy(operations[0].key)
+
+    def _spared(
+        self, caller: Caller, operations: Sequence[KeyOperation], found: Mapping[str, StoredKey]
+    ) -> set[str]:
+        """Return the keys that a transaction's recursive deletes leave. Raises as `deletable`."""
+        spared: set[str] = set()
+        for prefix in (each.key for each in operations if each.verb == "delete-tree"):
+            covered = {k: e for k, e in found.items() if e.state.exists and k.startswith(prefix)}
+            spared |= covered.keys() - self.deletable(caller, prefix, [*covered.values()])
+        return spared
 
     async def _read_for(self, operations: Sequence[KeyOperation]) -> dict[str, StoredKey]:
         found: dict[str, StoredKey] = {}

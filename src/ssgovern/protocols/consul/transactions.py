@@ -7,7 +7,7 @@ written; a key gets at most one new version.
 from __future__ import annotations
 
 from base64 import b64decode
-from collections.abc import Mapping, Sequence
+from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
@@ -104,16 +104,20 @@ def decide_transaction(
     before: Mapping[str, KeyState],
     holders: Mapping[str, LockHolder],
     now_ms: int,
+    spared: Container[str] = (),
 ) -> TransactionPlan:
     """Decide a transaction.
 
     `before` has every key that an operation names or covers, and `holders` the live sessions.
+    `delete-tree` leaves the keys in `spared`.
     """
     states, plan = dict(before), TransactionPlan({}, [], {})
     for position, operation in enumerate(operations):
         verb, keys = operation.verb, [operation.key]
         if operation.is_tree:
             keys = sorted(k for k, at in states.items() if at.exists and k.startswith(keys[0]))
+        if verb == "delete-tree":
+            keys = [key for key in keys if key not in spared]
         for key in keys:
             if error := _unmet(operation, states[key], holders):
                 plan.errors[position] = error

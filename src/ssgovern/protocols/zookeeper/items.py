@@ -23,7 +23,7 @@ from ssgovern.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from ssgovern.model import ServiceKey
+from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.protocols.zookeeper.folders import Children, with_children
 from ssgovern.protocols.zookeeper.groups import ItemGroup, events_between, identity_of
 from ssgovern.protocols.zookeeper.paths import CONFIG_GROUP
@@ -260,6 +260,13 @@ class ItemNodes:
     async def delete(self, caller: Caller, key: ServiceKey, expected: int) -> None:
         """Delete an item that has no children."""
         guards.DELETE.check(self._context.actor(caller), key)
+        # A recursive delete arrives as single deletes, so none of these may succeed.
+        if key.group == DEFAULT_GROUP or key.service.startswith("@"):
+            raise RequestRefusedError(
+                Code.NO_AUTH,
+                "this port deletes no rules, and no items of the default group, which other"
+                " programs share: use `ss-govern config delete`",
+            )
         if key.service in (await self._group(key)).folders():
             raise RequestRefusedError(Code.NOT_EMPTY)
         before = await self._present(caller, guards.DELETE, key, expected)

@@ -272,6 +272,25 @@ def test_a_session_resumes_until_it_has_ended(tmp_path: Path) -> None:
     with_site(tmp_path, body, {"zookeeper.grace_ms": "0"})
 
 
+def test_a_recursive_delete_leaves_rules_and_shared_items(tmp_path: Path) -> None:
+    """It removes the client's own tree, but no service's item and none of the default group."""
+
+    def body(site: Site) -> None:
+        items = site.sdk.configuration
+        kept = {"default": "orders.txt", "shop": "@orders/notes"}
+        with site.kazoo() as client:
+            for group, name in kept.items():
+                site.run(items.publish(name, "x", group=group))
+                with pytest.raises(exceptions.NoAuthError):
+                    client.delete(f"/dubbo/config/{group}", recursive=True)
+                assert [each.name for each in site.run(items.items(group=group))] == [name]
+            client.create("/config/orders/a", b"1")
+            client.delete("/config/orders", recursive=True)
+            assert not site.run(items.items(group="zookeeper-config"))
+
+    with_site(tmp_path, body)
+
+
 def test_limits_of_a_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Too many watches or instances are refused, and a silent client loses its instances."""
     monkeypatch.setattr(limits, "WATCHES_PER_CONNECTION_MAX", 1)

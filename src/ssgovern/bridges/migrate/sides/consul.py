@@ -48,6 +48,7 @@ from ssgovern.bridges.migrate.sides.side import (
 )
 from ssgovern.model import Instance, Status
 from ssgovern.model.instance import version_in
+from ssgovern.protocols.consul.labels import CREATED, FLAGS
 from ssgovern.protocols.consul.names import escaped, unescaped
 
 LOCKS_WARNING = (
@@ -57,7 +58,6 @@ LOCKS_WARNING = (
 _ITSELF = "consul"
 """The service under which Consul lists its own servers."""
 _MAINTENANCE = ("_service_maintenance:", "_node_maintenance")
-_FLAGS_LABEL = "consul.flags"
 _NOT_IN_KEY = re.compile(r"[^A-Za-z0-9_-]")
 _META_PAIRS_MAX, _META_VALUE_BYTES_MAX = 64, 512
 _PLAIN_PREFIX = re.compile(r"[^*?\[]*")
@@ -239,7 +239,9 @@ def read_consul_keys(entries: object, group: str) -> dict[str, OldItem]:
         except ValueError:
             raise unexpected("value") from None
         if not entry.get("Session"):
-            labels = {_FLAGS_LABEL: text_in(entry["Flags"])} if entry.get("Flags") else {}
+            labels = {CREATED: "true"}
+            if entry.get("Flags"):
+                labels[FLAGS] = text_in(entry["Flags"])
             found[key] = OldItem(group, escaped(key), content, labels=labels)
     return found
 

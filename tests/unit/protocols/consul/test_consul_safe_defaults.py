@@ -1,4 +1,4 @@
-"""Requests that surprise a user of Consul are carried out with a warning, unless intended."""
+"""With default settings, the Consul port honours a request or refuses it."""
 
 from __future__ import annotations
 
@@ -20,21 +20,42 @@ async def put(http: httpx.AsyncClient, path: str, body: object = None) -> None:
     (await http.put(f"/v1/{path}", json=body)).raise_for_status()
 
 
-@pytest.mark.parametrize("group", ["", "default", "consul"])
-def test_a_recursive_delete(group: str, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """The log names what it deleted from a group that nobody chose."""
+async def delete_tree(http: httpx.AsyncClient, prefix: str, form: str) -> httpx.Response:
+    if form == "kv":
+        return await http.delete(f"/v1/kv/{prefix}?recurse")
+    return await http.put("/v1/txn", json=[{"KV": {"Verb": "delete-tree", "Key": prefix}}])
+
+
+@pytest.mark.parametrize("form", ["kv", "txn"])
+@pytest.mark.parametrize("group", ["default", "consul"])
+def test_a_recursive_delete_removes_only_consuls_keys(
+    group: str, form: str, tmp_path: Path
+) -> None:
+    """Rules and other programs' items stay, and a prefix that covers one deletes nothing."""
 
     async def body(served: Served) -> None:
         http, items = served.http["consul"], served.registry.configuration
-        for name in ("app.txt", "db.txt"):
-            await items.publish(name, "x")
-        await http.delete("/v1/kv/app?recurse")
-        await put(http, "txn", [{"KV": {"Verb": "delete-tree", "Key": "db"}}])
-        assert len(await items.items()) == (2 if group == "consul" else 0)
 
-    with_protocols(tmp_path, "consul", body, {"consul.kv_group": group} if group else {})
-    warnings = [each for each in caplog.messages if "consul.kv_group" in each]
-    assert [".txt" in each for each in warnings] == ([] if group else [True, True])
+        async def names() -> set[str]:
+            return {each.name for each in await items.items(group=group)}
+
+        others = {"@orders/notes", *(["application.txt"] if group == "default" else [])}
+        for name in ("application.txt", "@orders/notes"):
+            await items.publish(name, "x", group=group)
+        for key in ("app/a", "app/b", "db/a"):
+            await put(http, f"kv/{key}", 1)
+        await items.publish("db/a", "edited", group=group)
+        before = await names()
+        for prefix in ("@", *(["app"] if group == "default" else [])):
+            refused = await delete_tree(http, prefix, form)
+            assert (refused.status_code, "nothing was deleted" in refused.text) == (403, True)
+        assert await names() == before
+        (await delete_tree(http, "db/", form)).raise_for_status()
+        assert await names() == before - {"db/a"}
+        (await delete_tree(http, "", form)).raise_for_status()
+        assert await names() == others
+
+    with_protocols(tmp_path, "consul", body, {"consul.kv_group": group} if group == "consul" else {})
 
 
 @pytest.mark.parametrize("shared", ["false", "true"])
