@@ -64,6 +64,10 @@ class Contest:
             self.acquired += 1
             [entry] = (await ports.ask("GET", "kv/lock")).json()
             assert (self.holders, entry["Session"]) == ([session], session)
+            if self.acquired % 4 == 0:
+                fence = {"Verb": "check-session", "Key": "lock", "Session": session}
+                sent = [{"KV": fence}, {"KV": {"Verb": "set", "Key": "n", "Flags": self.acquired}}]
+                assert (await ports.ask("PUT", "txn", json=sent)).status_code == 200
             self.holders.clear()
             await ports.ask("PUT", f"kv/lock?release={session}", content=b"same")
 
@@ -91,11 +95,20 @@ async def destroy_and_read(ports: Ports, key: str) -> None:
 
 
 async def register_and_deregister(ports: Ports, name: str) -> None:
-    """A service that one node has registered is deregistered by the next node."""
+    """The next node can deregister a service, and its consistent reads show every change."""
+
+    async def listings() -> tuple[bool, bool]:
+        one = await ports.ask("GET", f"health/service/{name}?consistent")
+        return bool(one.json()), name in (
+            await ports.ask("GET", "catalog/services?consistent")
+        ).json()
+
     for number in range(8):
         node = {"Node": f"{name}{number}", "Address": "127.0.0.2"}
         await ports.ask("PUT", "catalog/register", json=node | {"Service": {"Service": name}})
+        assert number % 2 or await listings() == (True, True)
         await ports.ask("PUT", "catalog/deregister", json=node | {"ServiceID": name})
+        assert await listings() == (False, False)
 
 
 @pytest.mark.timeout(180)
@@ -138,6 +151,16 @@ def test_one_holder_across_nodes_and_a_failover(tmp_path: Path) -> None:
             await asyncio.sleep(0.1)
         assert (await ports.ask("PUT", f"session/renew/{silent}")).status_code == 404
 
+    async def read_alone(http: httpx.AsyncClient, primary: int) -> None:
+        """The last node answers from its copy, but not if the read must be consistent."""
+        other, last = (each for each in cluster.nodes if each != primary)
+        cluster.nodes[other].kill()
+        url = f"http://127.0.0.1:{numbers[list(cluster.nodes).index(last)]}/v1"
+        for path in ("health/service/web", "catalog/services"):
+            while (await http.get(f"{url}/{path}?consistent")).status_code != 500:
+                await asyncio.sleep(0.1)
+            assert "web" in (await http.get(f"{url}/{path}")).text
+
     async def main() -> None:
         async with cluster.connect() as registry:
             await until_status(registry, is_whole(3))
@@ -145,6 +168,7 @@ def test_one_holder_across_nodes_and_a_failover(tmp_path: Path) -> None:
         shard = shard_of(*topic_of("config", ServiceKey("default", "default", "lock")))
         async with httpx.AsyncClient(trust_env=False, verify=False, timeout=60.0) as http:
             await program(Ports(http, numbers), status.shards[shard].primary)
+            await read_alone(http, status.shards[shard].primary)
 
     try:
         asyncio.run(main())

@@ -411,7 +411,8 @@ class ItemsFor:
         """Publish items atomically, as the release `key`. This seals the versions in `wanted`."""
         with guards.RELEASE.admit(self._actor, key) as permit:
             for name, each in wanted.items():
-                self.check(guards.RELEASE, item := key._replace(service=name))
+                item = key._replace(service=name)
+                self.check(READ if each.is_condition else guards.RELEASE, item)
                 self._check_naming(item)
                 each.version.credential = self._credential
                 await self._maybe_seal(item, each.version, None)

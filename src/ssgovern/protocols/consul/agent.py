@@ -3,7 +3,8 @@
 The node imitates a Consul agent for each caller, which is called the caller's virtual agent.
 
 Invariant: an ID means the service or check of the caller's own agent if that has it or recently
-had it, so several hosts can use the same ID. Otherwise it means that of the only agent that has it.
+had it, so several hosts can use the same ID. Otherwise it means that of the only agent that has it,
+but a host that has registered itself is the only one that may report on or remove its live service.
 """
 
 from __future__ import annotations
@@ -139,20 +140,25 @@ class AgentRoutes:
     async def _deregister(self, call: ConsulCall) -> Response:
         check_removal(self._context.actor(call.caller), SOMEWHERE)
         entry = await self._with_id(call, call.request.path["id"])
+        if entry.status != CRITICAL:
+            self._check_host(call, entry, _unknown_service(call.request.path["id"]))
         if not await self._registrations.remove(call.caller, entry):
             raise _unknown_service(call.request.path["id"])
-        if (
-            entry.extras.node.lower() != self._node(call).lower()
-            and not self._settings.shared_agent
-        ):
-            self._warnings.warn(
-                "%s deregistered %r of %s, because it has no service with that ID itself: give each"
-                " host's service its own ID, or set consul.shared_agent if you mean that",
-                self._node(call),
-                entry.extras.id,
-                entry.extras.node,
-            )
         return Response()
+
+    def _check_host(self, call: ConsulCall, entry: ConsulEntry, missing: NotFoundError) -> None:
+        """Raise if another host has registered the service for itself.
+
+        Many clients give the same ID to a service on every host, so the caller probably means its
+        own, which is not registered.
+        """
+        owner = entry.extras
+        if owner.node_address == entry.instance.host and owner.node != self._node(call):
+            raise NotFoundError(
+                f"{missing.message} The host {owner.node_address} has registered this ID for"
+                " itself: send the request from there, use catalog/deregister, or set"
+                " consul.shared_agent."
+            )
 
     async def _with_id(self, call: ConsulCall, service_id: str) -> ConsulEntry:
         find = self._directory.registered
@@ -207,6 +213,7 @@ class AgentRoutes:
     async def _deregister_check(self, call: ConsulCall) -> Response:
         check_id = call.request.path["id"]
         entry = await self._with_check(call, check_id)
+        self._check_host(call, entry, _unknown_check(check_id))
         await self._registrations.remove_check(call.caller, entry, check_id)
         return Response()
 
@@ -226,6 +233,7 @@ class AgentRoutes:
     async def _report(self, call: ConsulCall, status: str, output: str) -> Response:
         check_id = call.request.path["id"]
         entry = await self._with_check(call, check_id)
+        self._check_host(call, entry, _unknown_check(check_id))
         call.request.application = entry.service
         holders = self._registrations.holders_of(call.caller, entry, check_id)
         kinds = [each.kind for each in entry.instance.checks if each.id == check_id]

@@ -128,7 +128,7 @@ class BlockingQuery:
     If `index` is 0, the read does not wait.
     """
 
-    __slots__ = ("_check", "_loop", "_request", "_until_s", "index", "is_over")
+    __slots__ = ("_check", "_loop", "_request", "_until_s", "index", "is_consistent", "is_over")
 
     def __init__(self, call: ConsulCall, check: Callable[[], None], jitter: float) -> None:
         """Read the query's index and wait time, and check the caller's right.
@@ -142,7 +142,8 @@ class BlockingQuery:
         wait_ms = parse_duration_ms(query.get("wait") or "0")
         if wait_ms is None:
             raise InvalidArgumentError("Invalid wait time", field="wait")
-        if "stale" in query and "consistent" in query:
+        self.is_consistent = "consistent" in query
+        if "stale" in query and self.is_consistent:
             raise InvalidArgumentError(
                 "Cannot specify ?stale with ?consistent, conflicting semantics.", field="stale"
             )

@@ -78,7 +78,7 @@ class NodeDirectory:
             followed.listeners[self._on_change] = None
         return followed
 
-    async def current_records(self) -> None:
+    async def current_records(self) -> CachedServices:
         """Like `current`, but only for `records`."""
         followed = await self._cache.group(self._namespace, names.NODES_GROUP)
         if followed is not self._followed_records:
@@ -86,6 +86,7 @@ class NodeDirectory:
             for copy in followed.copies():
                 self._on_record_change(copy.key, copy.messages(), [])
             followed.listeners[self._on_record_change] = None
+        return followed
 
     async def before_registering(self, node: str, service_id: str) -> ConsulEntry | None:
         """Return the entry that a registration replaces, or None if the ID is new.

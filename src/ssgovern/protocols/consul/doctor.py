@@ -1,4 +1,4 @@
-"""`doctor`'s check for Consul services that would stay healthy on a dead host."""
+"""`doctor`'s check for Consul services and sessions that would outlive a dead host."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from ssgovern.cli.doctor.visit import DoctorVisit, stored_instances
 from ssgovern.cli.output import counted
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.protocols.consul.definitions import UNCHECKED
+from ssgovern.protocols.consul.sessions import GROUP, TIED
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.health.findings import Finding
 
@@ -15,7 +16,7 @@ _NAMED_MAX = 10
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
-    """Name the services with an instance for which the nodes run no check."""
+    """Name the services with an instance that has no check, and the sessions without a TTL."""
     for registry in visit.served_by("consul"):
         services = await registry.services(group=DEFAULT_GROUP)
         names = [each.service for each in services if await _is_unchecked(registry, each.service)]
@@ -29,6 +30,22 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                     " the Meta unchecked=true if it needs none."
                 ),
                 ", ".join(sorted(names)[:_NAMED_MAX]),
+            )
+        if sessions := [
+            f"{session.id} at {session.host}"
+            for summary in await registry.services(group=GROUP)
+            for session in await registry.get(summary.service, group=GROUP)
+            if TIED in session.metadata
+        ]:
+            yield Finding(
+                "consul-session-without-ttl",
+                "warning",
+                f"{counted(len(sessions), 'Consul session')} would keep locks on a dead host",
+                (
+                    "create sessions with a TTL, or with an empty list of NodeChecks if they"
+                    " should last. If a host is dead, send PUT /v1/session/destroy/ID."
+                ),
+                ", ".join(sessions[:_NAMED_MAX]),
             )
 
 

@@ -25,6 +25,7 @@ from ssgovern.protocols.consul.calls import (
     cached,
     indexed,
 )
+from ssgovern.protocols.consul.consistency import catch_up
 from ssgovern.protocols.consul.definitions import AgentNode, new_record
 from ssgovern.protocols.consul.directory import NodeDirectory
 from ssgovern.protocols.consul.entries import PROTOCOL, ConsulEntry, index_of
@@ -105,6 +106,10 @@ class ServiceReads:
             with suppress(UnavailableError):
                 await self._directory.current()
         topics = {key: followed}
+        if query.is_consistent:
+            await self._follow_spellings(call, key, topics)
+            for topic in topics.values():
+                await catch_up(context.backend, topic)
         known: bytes | None = None
         while True:
             await self._follow_spellings(call, key, topics)
@@ -210,6 +215,10 @@ class ServiceReads:
                 found.append(ConsulEntry(names.NODES, instance, datacenter, is_node=True))
             return render(found)
 
+        if query.is_consistent:
+            await catch_up(self._context.backend, await directory.current())
+            if with_records:
+                await catch_up(self._context.backend, await directory.current_records())
         known: bytes | None = None
         while True:
             followed = await directory.current()

@@ -8,7 +8,6 @@ session's shard can confirm that the session has ended.
 from __future__ import annotations
 
 import asyncio
-import logging
 import re
 import uuid
 from collections.abc import Iterator
@@ -26,13 +25,13 @@ from ssgovern.protocols.consul.calls import (
     json_response,
     rejected,
 )
+from ssgovern.protocols.consul.consistency import catch_up
 from ssgovern.protocols.consul.entries import NODE_CHECK, Json, index_of
 from ssgovern.protocols.consul.fields import NS_PER_MS, BodyFields, parse_duration_ms
 from ssgovern.protocols.consul.locks import DELETE, RELEASE, LockHolder
 from ssgovern.protocols.consul.reads import agent_of
 from ssgovern.protocols.consul.session_rights import CREATOR, SessionRights
 from ssgovern.protocols.consul.settings import ConsulSettings
-from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import JSON, Response, json_bytes
@@ -43,8 +42,9 @@ from ssgovern.server.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2
 
 GROUP = "consul-sessions"
+TIED = "tied"
+"""The metadata of a session without a TTL that Consul would end when its host dies."""
 _ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
-_logger = logging.getLogger("ssgovern.consul")
 _TTL_MS_MAX = 86_400_000
 _LOCK_DELAY_MS_DEFAULT, _LOCK_DELAY_MS_MAX = 15_000, 60_000
 
@@ -157,7 +157,6 @@ class SessionRoutes:
         rights: SessionRights,
     ) -> None:
         self._rights = rights
-        self._warnings = HourlyWarnings(_logger)
         self._context = context
         self._settings = settings
         self._sessions = sessions
@@ -204,11 +203,7 @@ class SessionRoutes:
         # Consul ties a session to its agent's health, unless the client sends an empty list.
         is_untied = not checks and [] in (sent.values.get("checks"), sent.values.get("nodechecks"))
         if not metadata["ttl"] and not is_untied:
-            self._warnings.warn(
-                "the Consul client at %s creates a session without a TTL, whose locks stay held if"
-                " its host dies: give it a TTL, or an empty list of NodeChecks if you mean that",
-                call.caller.address,
-            )
+            metadata[TIED] = "true"
         if call.caller.principal is not None:
             metadata[CREATOR] = call.caller.principal.credential
         return json_response({"ID": await self._sessions.create(call.caller.address, metadata)})
@@ -252,6 +247,8 @@ class SessionRoutes:
             context.backend.runtime.rng.random(),
         )
         index = SpanningIndex(context.service_cache.clock, query.index)
+        if query.is_consistent and "id" not in path:
+            await catch_up(context.backend, await self._sessions.copy())
         known: bytes | None = None
         while True:
             followed = await self._sessions.copy()

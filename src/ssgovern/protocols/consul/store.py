@@ -288,12 +288,13 @@ class KeyStore:
     ) -> TransactionPlan:
         """Run a transaction: write all its changes or none, and return what it did.
 
-        `admit` applies the caller's rights to a plan before it is written. A key that is only read
-        may change between that read and the write.
+        `admit` applies the caller's rights to a plan before it is written. The keys that it names
+        cannot change until it is written, but a tree that it reads can.
         """
         items = ItemsFor.client(self._context, caller)
+        named = sorted({each.key for each in operations if not each.is_tree})
         async with AsyncExitStack() as queues:
-            for key in sorted({each.key for each in operations if each.verb in WRITES}):
+            for key in named if any(each.verb in WRITES for each in operations) else ():
                 await queues.enter_async_context(self._writing.setdefault(key, asyncio.Lock()))
             for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
                 found = await self._read_for(operations)
@@ -308,7 +309,7 @@ class KeyStore:
                 now_ms = self._context.backend.runtime.wall_ms()
                 plan = decide_transaction(operations, states, holders, now_ms, spared)
                 plan = admit(plan, found)
-                numbers = await self._publish_all(items, found, plan.changes)
+                numbers = await self._publish_all(items, found, plan.changes, named)
                 if numbers is None:
                     continue
                 for at, result in enumerate(plan.results):
@@ -339,10 +340,18 @@ class KeyStore:
         return found
 
     async def _publish_all(
-        self, items: ItemsFor, found: Mapping[str, StoredKey], changes: Mapping[str, KeyChange]
+        self,
+        items: ItemsFor,
+        found: Mapping[str, StoredKey],
+        changes: Mapping[str, KeyChange],
+        named: Sequence[str],
     ) -> dict[str, int] | None:
-        """Publish changes atomically; return each key's version, or None after a lost race."""
-        if len(changes) <= 1:
+        """Publish changes atomically; return each key's version, or None after a lost race.
+
+        A change to one of the `named` keys also counts as a lost race.
+        """
+        fences = [key for key in named if changes and key not in changes]
+        if len(changes) + len(fences) <= 1:
             numbers = {k: await self._publish(items, found[k], each) for k, each in changes.items()}
             return numbers if all(numbers.values()) else None
         if len(changes) > CONFIG_RELEASE_ITEMS_MAX:
@@ -354,9 +363,13 @@ class KeyStore:
             names.escaped(key): ToRelease(_version_of(found[key], each), found[key].newest)
             for key, each in changes.items()
         }
+        for key in fences:
+            same = _version_of(found[key], KeyChange(found[key].state.value))
+            wanted[names.escaped(key)] = ToRelease(same, found[key].newest, is_condition=True)
         for item, each in wanted.items():
             if not each.version.deleted:
-                await items.validate_or_text(self.item_of(names.unescaped(item)), each.version)
+                validator = self._as_node if each.is_condition else items
+                await validator.validate_or_text(self.item_of(names.unescaped(item)), each.version)
         # The name starts like a key, so that a right to the keys' prefix covers the release.
         unique = self._context.backend.runtime.random_bytes(8).hex()
         name = self.item_of(f"{min(changes)[:_RELEASE_PREFIX_CHARS_MAX]}.txn-{unique}")

@@ -44,6 +44,8 @@ class ToRelease(NamedTuple):
     if_version: int | None = None
     force: bool = False
     secret: bool | None = None
+    is_condition: bool = False
+    """The version is prepared and then discarded, so `if_version` holds until the decision."""
 
 
 class ReleasePublisher:
@@ -108,7 +110,7 @@ class ReleasePublisher:
         members: dict[ServiceKey, pb.ConfigMember] = {}
 
         async def prepare(key: ServiceKey) -> None:
-            version, if_version, force, secret = self._items[key]
+            version, if_version, force, secret, _ = self._items[key]
             version.author = self._author
             publish = pb.PublishConfigRequest(
                 item=key_to_wire(key),
@@ -132,10 +134,10 @@ class ReleasePublisher:
             # Prefer any other error to a conflict with another release. Such a conflict makes
             # `publish` retry, which is pointless if another item has failed for good.
             raise min(failed, key=lambda error: "release" in error.fields)
-        return [members[key] for key in self._items]
+        return [members[key] for key, item in self._items.items() if not item.is_condition]
 
     async def _decide(self, attempt: pb.ConfigAttempt, members: list[pb.ConfigMember]) -> None:
-        comment = next(iter(self._items.values())).version.comment
+        comment = next(e for e in self._items.values() if not e.is_condition).version.comment
         decided = pb.ConfigReleaseDecided(
             release=self._wire_key,
             attempt=attempt,

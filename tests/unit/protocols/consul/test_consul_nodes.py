@@ -70,7 +70,7 @@ def test_an_id_of_another_agent(tmp_path: Path) -> None:
         http, service = served.http["consul"], WEB | {"Check": {"TTL": "1h"}}
         async with agent_at(served, "127.0.0.2") as one, agent_at(served, "127.0.0.3") as two:
             await put(one, "agent/service/register", service)
-            await put(http, "agent/check/pass/service:web")
+            await put(one, "agent/check/pass/service:web")
             assert await passing(http) == [(await get(http, "agent/service/web"))["ID"]]
             await put(http, "agent/service/maintenance/web?enable=true")
             assert await passing(http) == []

@@ -20,6 +20,13 @@ async def put(http: httpx.AsyncClient, path: str, body: object = None) -> None:
     (await http.put(f"/v1/{path}", json=body)).raise_for_status()
 
 
+async def findings_of(served: Served) -> list[tuple[str, str]]:
+    facts = health_pb2.NodeFacts(settings={"consul.port": "1", "consul.namespace": "default"})
+    visit = DoctorVisit([served.registry], Mock(), {1: facts}, 0)
+    assert CAPABILITY.doctor is not None
+    return [(each.level, each.detail) async for each in CAPABILITY.doctor()(visit)]
+
+
 async def delete_tree(http: httpx.AsyncClient, prefix: str, form: str) -> httpx.Response:
     if form == "kv":
         return await http.delete(f"/v1/kv/{prefix}?recurse")
@@ -55,7 +62,9 @@ def test_a_recursive_delete_removes_only_consuls_keys(
         (await delete_tree(http, "", form)).raise_for_status()
         assert await names() == others
 
-    with_protocols(tmp_path, "consul", body, {"consul.kv_group": group} if group == "consul" else {})
+    with_protocols(
+        tmp_path, "consul", body, {"consul.kv_group": group} if group == "consul" else {}
+    )
 
 
 @pytest.mark.parametrize("shared", ["false", "true"])
@@ -73,38 +82,43 @@ def test_services_that_nothing_checks(
             check = {"Name": name, "ServiceID": name, "Definition": {"TCP": "127.0.0.1:80"}}
             sent = {"Service": {"Service": name, "Port": 80, **more}, "Check": check}
             await put(http, "catalog/register", {"Node": "far", "Address": "127.0.0.1", **sent})
-        facts = health_pb2.NodeFacts(settings={"consul.port": "1", "consul.namespace": "default"})
-        visit = DoctorVisit([served.registry], Mock(), {1: facts}, 0)
-        assert CAPABILITY.doctor is not None
-        findings = [(each.level, each.detail) async for each in CAPABILITY.doctor()(visit)]
-        assert findings == [("advice", "bare, db")]
+        assert await findings_of(served) == [("advice", "bare, db")]
 
     with_protocols(tmp_path, "consul", body, {"consul.shared_agent": shared})
     assert caplog.text.count("Definition") == 1
 
 
-def test_removing_another_hosts_service(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """The log names both hosts."""
+def test_a_host_cannot_remove_or_revive_anothers_service(tmp_path: Path) -> None:
+    """A dead service, and one that a third party has registered, can be removed from anywhere."""
 
     async def body(served: Served) -> None:
         http = served.http["consul"]
         transport = httpx.AsyncHTTPTransport(local_address="127.0.0.2", verify=False)
         async with httpx.AsyncClient(base_url=http.base_url, transport=transport) as other:
-            for remover in (http, other):
-                await put(http, "agent/service/register", {"Name": "web"})
-                await put(remover, "agent/service/deregister/web")
+            check = {"TTL": "1h", "Status": "passing"}
+            await put(http, "agent/service/register", {"Name": "web", "Check": check})
+            for path in ("service/deregister/web", "check/deregister/service:web"):
+                refused = await other.put(f"/v1/agent/{path}")
+                assert (refused.status_code, "127.0.0.1" in refused.text) == (404, True)
+            await put(http, "agent/check/fail/service:web")
+            assert (await other.put("/v1/agent/check/pass/service:web")).status_code == 404
+            await put(other, "agent/service/deregister/web")
+            await put(http, "agent/service/register", {"Name": "db", "Address": "127.0.0.3"})
+            await put(other, "agent/service/deregister/db")
+            assert not await served.registry.services()
 
     with_protocols(tmp_path, "consul", body)
-    [warning] = [each for each in caplog.messages if "shared_agent" in each]
-    assert "agent-127.0.0.2 deregistered 'web' of agent-127.0.0.1" in warning
 
 
-def test_a_session_that_outlives_its_host(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    """A session that Consul would not end either gets no warning."""
+def test_doctor_names_a_session_that_outlives_its_host(tmp_path: Path) -> None:
+    """A session that Consul would not end either is not named."""
 
     async def body(served: Served) -> None:
-        for sent, count in (({"TTL": "1h"}, 0), ({"NodeChecks": []}, 0), ({}, 1), ({}, 1)):
-            await put(served.http["consul"], "session/create", sent)
-            assert caplog.text.count("without a TTL") == count
+        http = served.http["consul"]
+        for sent in ({"TTL": "1h"}, {"NodeChecks": []}):
+            await put(http, "session/create", sent)
+        assert await findings_of(served) == []
+        session = (await http.put("/v1/session/create")).json()["ID"]
+        assert await findings_of(served) == [("warning", f"{session} at 127.0.0.1")]
 
     with_protocols(tmp_path, "consul", body)

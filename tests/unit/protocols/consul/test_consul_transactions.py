@@ -8,8 +8,10 @@ from pathlib import Path
 from typing import Any
 
 import httpx
+import pytest
 from support.foreign import ADMIN, GUARDED, Served, with_protocols
 
+from ssgovern.protocols.consul.store import KeyStore
 from ssgovern.sdk.client.operating.access import AccessAdministration
 
 
@@ -110,5 +112,67 @@ def test_an_oversized_value_is_rejected_in_consuls_words(tmp_path: Path) -> None
                 "/v1/txn", json=[op("set", "a", bytes(size_bytes))]
             )
             assert (answer.status_code, "too large" in answer.text) == (413, True)
+
+    with_protocols(tmp_path, "consul", body)
+
+
+@pytest.mark.parametrize("verb", ["check-session", "check-index", "check-not-exists"])
+def test_a_fence_holds_until_the_write(
+    verb: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A transaction fails if its checked key changes after the check, and leaves that key as is."""
+    publish_all = KeyStore._publish_all
+
+    async def body(served: Served) -> None:
+        http = served.http["consul"]
+        session = (await http.put("/v1/session/create")).json()["ID"]
+        [lock] = await results(http, op("lock", "leader", Session=session))
+        key = "absent.json" if verb == "check-not-exists" else "leader"
+        fence = op(verb, key, Session=session, Index=lock["ModifyIndex"])
+        for value in (b"0", b"1"):
+            await results(http, fence, op("set", "state", value))
+        assert (await http.get("/v1/kv/?keys")).json() == ["leader", "state"]
+        assert await results(http, op("get", "leader")) == [lock]
+
+        async def overtaken(*arguments: Any) -> Any:
+            await served.registry.configuration.publish(key, "{}", labels={"new": "leader"})
+            return await publish_all(*arguments)
+
+        monkeypatch.setattr(KeyStore, "_publish_all", overtaken)
+        refused = await http.put("/v1/txn", json=[fence, op("set", "state", b"2")])
+        assert refused.status_code == 409
+        assert (await http.get("/v1/kv/state?raw")).content == b"1"
+
+    with_protocols(tmp_path, "consul", body)
+
+
+def test_a_fence_needs_only_the_right_to_read(tmp_path: Path) -> None:
+    """A token can make its write depend on a key that it may not write."""
+
+    async def body(served: Served) -> None:
+        http, access = served.http["consul"], AccessAdministration(served.registry)
+        grants = [
+            ("default", "default/*", ["config-read"]),
+            ("default", "default/app/*", ["config-publish"]),
+        ]
+        await access.set_role("app", grants)
+        http.headers["x-consul-token"] = (await access.create_token(roles=["app"])).token
+        await results(http, op("check-not-exists", "a-freeze"), op("set", "app/a"))
+
+    with_protocols(tmp_path, "consul", body, GUARDED)
+
+
+def test_a_write_waits_for_a_fence(tmp_path: Path) -> None:
+    """Other writers of a fenced key, and transactions that fence each other, all succeed."""
+
+    async def body(served: Served) -> None:
+        http, items = served.http["consul"], served.registry.configuration
+        await results(http, op("set", "a"), op("set", "b"))
+        for value in (b"%d" % number for number in range(10)):
+            await asyncio.gather(
+                results(http, op("get", "a"), op("set", "b", value)),
+                results(http, op("get", "b"), op("set", "a", value)),
+                items.publish("a", b"other" + value),
+            )
 
     with_protocols(tmp_path, "consul", body)
