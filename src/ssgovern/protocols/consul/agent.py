@@ -10,7 +10,6 @@ but a host that has registered itself is the only one that may report on or remo
 from __future__ import annotations
 
 import hashlib
-import logging
 from collections.abc import Callable
 from functools import partial
 
@@ -48,14 +47,11 @@ from ssgovern.protocols.consul.fields import BodyFields
 from ssgovern.protocols.consul.reads import ServiceReads, agent_of
 from ssgovern.protocols.consul.registrations import Registrations
 from ssgovern.protocols.consul.settings import ConsulSettings
-from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import Response, json_bytes, text_response
 from ssgovern.server.service.guards import SOMEWHERE
 from ssgovern.server.service.node_guards import UPDATE, check_removal
 from ssgovern.wire.pb import model_pb2
-
-_logger = logging.getLogger("ssgovern.consul")
 
 _Find = Callable[[str, str], ConsulEntry | None]
 _HEALTH_STATUSES = {PASSING: 200, WARNING: 429, CRITICAL: 503}
@@ -77,7 +73,6 @@ class AgentRoutes:
         self._directory = directory
         self._reads = reads
         self._registrations = Registrations(context, directory, reads)
-        self._warnings = HourlyWarnings(_logger)
 
     def routes(self) -> list[ConsulRoute]:
         """Return the routes."""
@@ -320,14 +315,8 @@ class AgentRoutes:
         service, checks = sent.inner("service"), list(definitions.checks_in(sent, None))
         described, is_known = await self._node_in(sent)
         node = AgentNode(described.node, described.node_address)
-        is_unchecked = service.pairs("meta").get(definitions.UNCHECKED) == "true"
-        if not is_unchecked and any(map(_asks_for_probe, checks)):
-            self._warnings.warn(
-                "catalog/register does not run the Definition of a check, so the checks of node"
-                " %.200r keep their status: use agent/service/register, or give the service the"
-                " Meta unchecked=true if another program updates them",
-                node.name,
-            )
+        metas = service.pairs("meta"), described.node_meta
+        is_probed = not any(meta.get(definitions.UNCHECKED) == "true" for meta in metas)
         wanted = None
         if service.values:
             wanted = definitions.read_service(service, service.get("service", str), node)
@@ -335,7 +324,7 @@ class AgentRoutes:
             for check in [
                 each for each in checks if each.get("serviceid", str) == wanted.extras.id
             ]:
-                wanted.add_written_check(check)
+                wanted.add_catalog_check(check, is_probed=is_probed)
                 checks.remove(check)
         # A token with rights to services only may still register them on an external node.
         may_store = access.allows(caller.principal, "register", self._reads.records_key)
@@ -343,7 +332,7 @@ class AgentRoutes:
             await registrations.put_node(caller, described)
         for check in (each for each in checks if not each.get("serviceid", str)):
             check_id = check.get("checkid", str) or check.get("name", str)
-            add = partial(Definition.add_written_check, sent=check)
+            add = partial(Definition.add_catalog_check, sent=check, is_probed=is_probed)
             await registrations.add_node_check(caller, node, check_id, add)
         if wanted is not None:
             await registrations.put(caller, wanted, keeps_checks=True)
@@ -352,7 +341,8 @@ class AgentRoutes:
                 find = partial(self._directory.registered, node.name, owner)
                 if (entry := await self._directory.awaited(find)) is None:
                     raise _unknown_service(owner)
-                add = partial(Definition.add_written_check, sent=check)
+                runs = is_probed and entry.instance.metadata.get(definitions.UNCHECKED) != "true"
+                add = partial(Definition.add_catalog_check, sent=check, is_probed=runs)
                 await registrations.edit(caller, entry, add)
         return TRUE
 
@@ -396,14 +386,6 @@ class AgentRoutes:
         elif found := await directory.awaited(partial(directory.with_check, node, check_id)):
             await self._registrations.remove_check(call.caller, found, check_id)
         return TRUE
-
-
-def _asks_for_probe(check: BodyFields) -> bool:
-    definition = check.values.get("definition")
-    # Go's client always sends a Definition, with empty targets.
-    return isinstance(definition, dict) and any(
-        target for kind, target in definition.items() if kind.lower() in ("http", "tcp", "grpc")
-    )
 
 
 def _unknown_service(service_id: str) -> NotFoundError:

@@ -59,6 +59,7 @@ _REMOVE_AFTER_MS_MIN = 60_000
 
 As in Consul, a shorter time is raised to this value.
 """
+_INTERVAL_MS_DEFAULT = 10_000
 _NUMBER_MAX = 65_535
 
 
@@ -75,10 +76,7 @@ class CheckNotes(NamedTuple):
     name: str = ""
     notes: str = ""
     status: str = ""
-    """Set only for a check registered through `catalog/register`.
-
-    No node runs such a check; the client sets its status.
-    """
+    """Set only for a check of `catalog/register` that no node runs. Its client sets it."""
     output: str = ""
 
 
@@ -210,12 +208,22 @@ class Definition(NamedTuple):
             after_ms = max(after_ms, _REMOVE_AFTER_MS_MIN)
             self.instance.remove_after_ms = min(self.instance.remove_after_ms or after_ms, after_ms)
 
-    def add_written_check(self, sent: BodyFields) -> None:
-        """Add or replace a check whose status the client sets through `catalog/register`."""
+    def add_catalog_check(self, sent: BodyFields, *, is_probed: bool) -> None:
+        """Add or replace a check of `catalog/register`.
+
+        If `is_probed`, the nodes run its `Definition`. Otherwise the client sets its status.
+        """
         name = sent.get("name", str)
         check_id = sent.get("checkid", str) or name
         if not check_id:
             raise InvalidArgumentError("Missing check ID", field="CheckID")
+        definition = sent.inner("definition")
+        # Go's client always sends a Definition, with empty targets.
+        if is_probed and any(map(definition.values.get, (*_PROBES, *_UNSUPPORTED_CHECK_FIELDS))):
+            fields = {**sent.values, **definition.values}
+            fields["interval"] = f"{definition.duration_ms('interval') or _INTERVAL_MS_DEFAULT}ms"
+            self.add_check(BodyFields(fields), check_id)
+            return
         self.remove_check(check_id)
         self.extras.checks[check_id] = CheckNotes(
             name,

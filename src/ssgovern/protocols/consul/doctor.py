@@ -26,8 +26,8 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
                 "advice",
                 f"{counted(len(names), 'Consul service')} would stay healthy on a dead host",
                 (
-                    "register each instance with a check through agent/service/register, or with"
-                    " the Meta unchecked=true if it needs none."
+                    "register each instance with a check, or with the Meta unchecked=true if it"
+                    " needs none."
                 ),
                 ", ".join(sorted(names)[:_NAMED_MAX]),
             )

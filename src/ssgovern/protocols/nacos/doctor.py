@@ -1,19 +1,36 @@
-"""`doctor`'s checks that Nacos clients can read their rules, and still listen to their items."""
+"""`doctor`'s checks of Nacos clients that get no changes, and of instances without a probe."""
 
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from ssgovern.cli.doctor.visit import DoctorVisit
+from ssgovern.cli.doctor.visit import DoctorVisit, stored_instances
 from ssgovern.cli.output import counted
+from ssgovern.errors import NotFoundError
+from ssgovern.model import ServiceKey
+from ssgovern.model.copies import ORIGIN
+from ssgovern.protocols.nacos import document, service_settings
 from ssgovern.protocols.nacos.refusals import REMEDY
+from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.health.findings import Finding
 
 _NAMED_MAX = 10
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
-    """Name the clients that get no changes. This is only advice, because anybody can cause it."""
+    """Name the clients that get no changes, and the instances that nothing probes."""
+    if unprobed := await _unprobed(visit):
+        problem = (
+            f"{counted(len(unprobed), 'persistent Nacos instance')} would stay healthy if dead"
+        )
+        remedy = (
+            "add their addresses to checks.allowed_networks and register them again, or set their"
+            " cluster's health checker to NONE."
+        )
+        yield Finding(
+            "nacos-unprobed", "warning", problem, remedy, ", ".join(unprobed[:_NAMED_MAX])
+        )
+    # The rest is only advice, because anybody can cause it.
     clients = [each for facts in visit.facts.values() for each in facts.refused_clients]
     stopped = [each for each in clients if each.has_stopped_listening]
     if named := sorted(f"{each.name} at {each.address}: {each.reason}" for each in stopped):
@@ -28,3 +45,35 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
         yield Finding(
             "rule-reader-refused", "advice", problem, f"{REMEDY}.", "; ".join(named[:_NAMED_MAX])
         )
+
+
+async def _unprobed(visit: DoctorVisit) -> list[str]:
+    """Return the persistent instances that lack the probe which their settings ask for."""
+    serving = [e.settings for e in visit.facts.values() if e.settings.get("nacos.port", "0") != "0"]
+    is_probing = any(each.get("nacos.probe_persistent", "").lower() == "true" for each in serving)
+    unprobed = []
+    for registry in visit.namespaces if is_probing else ():
+        for summary in await registry.services():
+            lacking = [
+                each
+                for each in await stored_instances(registry, summary.key)
+                if each.foreign.protocol == document.PROTOCOL and ORIGIN not in each.metadata
+                if not (document.is_ephemeral(each) or each.checks or document.is_portless(each))
+            ]
+            exempt = await _exempt_clusters(registry, summary.key) if lacking else ()
+            unprobed += [
+                f"{summary.key} {each.id}"
+                for each in lacking
+                if document.cluster_of(each) not in exempt
+            ]
+    return unprobed
+
+
+async def _exempt_clusters(registry: Registry, service: ServiceKey) -> tuple[str, ...]:
+    item = service_settings.settings_item(service)
+    try:
+        stored = await registry.configuration.get(item.service, group=item.group)
+    except NotFoundError:
+        return ()
+    settings = service_settings.parsed(item, stored.content or b"")
+    return () if settings is None else settings.unprobed

@@ -16,7 +16,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.core.registry.entries import undecided
-from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError, UnsupportedTypeError
+from ssgovern.errors import InvalidArgumentError, NotFoundError, NotOwnerError
 from ssgovern.model import ServiceKey, check_name
 from ssgovern.model.instance import instance_id
 from ssgovern.protocols.nacos import document, service_settings
@@ -219,7 +219,7 @@ class Naming:
     async def _maybe_register_probed(
         self, caller: Caller, key: ServiceKey, instance: model_pb2.Instance
     ) -> bool:
-        """Register a persistent instance with a check; return False if it cannot have one."""
+        """Register a persistent instance with a check; return False if it is to have none."""
         if not self.probes_persistent or document.is_portless(instance):
             return False
         self._context.access.check(caller.principal, "register", *key)
@@ -229,12 +229,15 @@ class Naming:
             return False
         try:
             await self._writer.register(caller, key, document.with_probe(instance), Lifetime())
-        except (InvalidArgumentError, UnsupportedTypeError) as error:
-            if error.fields.get("field") != "checks" and isinstance(error, InvalidArgumentError):
+        except InvalidArgumentError as error:
+            if error.fields.get("field") != "checks":
                 raise
-            # Nacos accepts this registration, so the lack of a probe must not reject it.
-            _logger.warning("%s %s will not be probed: %s", key, instance.id, error.message)
-            return False
+            raise InvalidArgumentError(
+                f"the nodes may not probe the persistent instance {instance.id}, so it would stay"
+                " healthy after its end: add its address to checks.allowed_networks on every node,"
+                " or set its cluster's health checker to NONE",
+                field="ip",
+            ) from error
         return True
 
     async def renew_probes(self, caller: Caller, key: ServiceKey, cluster: str) -> None:

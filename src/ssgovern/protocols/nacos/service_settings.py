@@ -83,7 +83,7 @@ def settings_in(copy: TopicCopy[pb.ConfigVersion]) -> ServiceSettings | None:
     if ServiceSettings not in copy.rendered:
         present, settings = copy.find(""), None
         if present is not None and not present.deleted:
-            settings = _parsed(copy.key, present.content)
+            settings = parsed(copy.key, present.content)
         copy.rendered[ServiceSettings] = settings
     found: ServiceSettings | None = copy.rendered[ServiceSettings]
     return found
@@ -95,12 +95,13 @@ async def newest_settings(items: ItemsFor, service: ServiceKey) -> ServiceSettin
     if len(item.service) > NAME_CHARS_MAX:
         return None
     try:
-        return _parsed(item, (await items.unrestricted().version(item)).content)
+        return parsed(item, (await items.unrestricted().version(item)).content)
     except NotFoundError:
         return None
 
 
-def _parsed(item: ServiceKey, content: bytes) -> ServiceSettings | None:
+def parsed(item: ServiceKey, content: bytes) -> ServiceSettings | None:
+    """Return the settings in an item's content; None if they are invalid."""
     try:
         return read_settings(Fields({"it": parse_json(content)}).inner("it"))
     except InvalidArgumentError as error:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+import socket
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -68,24 +70,51 @@ def test_a_recursive_delete_removes_only_consuls_keys(
 
 
 @pytest.mark.parametrize("shared", ["false", "true"])
-def test_services_that_nothing_checks(
-    shared: str, tmp_path: Path, caplog: pytest.LogCaptureFixture
-) -> None:
-    """`doctor` names them, and a check that will not run is logged once."""
+def test_doctor_names_services_that_nothing_checks(shared: str, tmp_path: Path) -> None:
+    """A service is not named if it has a check, or states that it needs none."""
 
     async def body(served: Served) -> None:
         http = served.http["consul"]
         await served.registry.register("native", host="127.0.0.1", port=80)
         for name, more in (("bare", {}), ("ttl", {"Check": {"TTL": "1h"}}), ("meant", INTENDED)):
             await put(http, "agent/service/register", {"Name": name, "Port": 80, **more})
-        for name, more in (("db", {}), ("db", {}), ("esm", INTENDED)):
-            check = {"Name": name, "ServiceID": name, "Definition": {"TCP": "127.0.0.1:80"}}
-            sent = {"Service": {"Service": name, "Port": 80, **more}, "Check": check}
-            await put(http, "catalog/register", {"Node": "far", "Address": "127.0.0.1", **sent})
-        assert await findings_of(served) == [("advice", "bare, db")]
+        assert await findings_of(served) == [("advice", "bare")]
 
     with_protocols(tmp_path, "consul", body, {"consul.shared_agent": shared})
-    assert caplog.text.count("Definition") == 1
+
+
+@pytest.mark.parametrize("owner", ["db", ""])
+def test_a_catalog_checks_definition_is_run_or_refused(owner: str, tmp_path: Path) -> None:
+    """A dead external service becomes critical, unless another program keeps its status."""
+
+    async def body(served: Served) -> None:
+        http = served.http["consul"]
+
+        async def register(node: str, definition: object, **more: object) -> httpx.Response:
+            check = {"Name": "up", "ServiceID": owner, "Status": "passing"}
+            service = {"Service": "db", "Port": port}
+            sent = {"Node": node, "Address": "127.0.0.1", "Service": service, **more}
+            sent["Check"] = check | {"Definition": definition}
+            return await http.put("/v1/catalog/register", json=sent)
+
+        async def passing() -> set[str]:
+            listed = (await http.get("/v1/health/service/db?passing")).json()
+            return {each["Node"]["Node"] for each in listed}
+
+        dead, barred = ({"TCP": f"127.0.0.{host}:{port}", "Interval": "0s"} for host in (1, 2))
+        refused = await register("barred", barred)
+        assert (refused.status_code, "checks.allowed_networks" in refused.text) == (400, True)
+        assert (await register("udp", {"UDP": dead["TCP"]})).status_code == 400
+        (await register("dead", dead)).raise_for_status()
+        (await register("go", {"HTTP": "", "TCP": "", "Interval": "0s"})).raise_for_status()
+        (await register("esm", barred, NodeMeta={"unchecked": "true"})).raise_for_status()
+        while await passing() != {"go", "esm"}:
+            await asyncio.sleep(0.1)
+
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        port = closed.getsockname()[1]
+        with_protocols(tmp_path, "consul", body)
 
 
 def test_a_host_cannot_remove_or_revive_anothers_service(tmp_path: Path) -> None:

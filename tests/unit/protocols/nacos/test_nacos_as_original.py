@@ -6,10 +6,15 @@ import asyncio
 import json
 import socket
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from support.foreign import Served
 from support.nacos_clients import connected, hosts, with_nacos
+
+from ssgovern.cli.doctor.visit import DoctorVisit
+from ssgovern.protocols.nacos import doctor
+from ssgovern.wire.pb.health_pb2 import NodeFacts
 
 INSTANCE, CONFIGS = "/nacos/v1/ns/instance", "/nacos/v1/cs/configs"
 
@@ -77,25 +82,50 @@ def test_large_metadata_is_limited_by_a_setting(tmp_path: Path, is_raised: bool)
 
 
 @pytest.mark.parametrize("probes", ["true", "false"])
-def test_persistent_instances_are_probed_where_allowed(
-    tmp_path: Path, probes: str, caplog: pytest.LogCaptureFixture
-) -> None:
-    """An address that may not be probed is registered all the same, with a warning."""
+def test_a_persistent_instance_is_probed_or_refused(tmp_path: Path, probes: str) -> None:
+    """An address that may not be probed is registered only if no probe is wanted."""
 
     async def body(served: Served) -> None:
         http = served.http["nacos"]
         with socket.socket() as closed:
             closed.bind(("127.0.0.1", 0))
             form = {"serviceName": "db", "port": closed.getsockname()[1], "ephemeral": "false"}
-            for ip in ("127.0.0.1", "127.0.0.2"):
-                assert (await http.post(INSTANCE, data=form | {"ip": ip})).text == "ok"
+            assert (await http.post(INSTANCE, data=form | {"ip": "127.0.0.1"})).text == "ok"
+            barred = await http.post(INSTANCE, data=form | {"ip": "127.0.0.2"})
             checks = {each.host: len(each.checks) for each in await served.registry.get("db")}
-            assert checks == {"127.0.0.1": probes == "true", "127.0.0.2": 0}
-            assert ("checks.allowed_networks" in caplog.text) is (probes == "true")
-            while probes == "true" and len(await hosts(http, "db", healthyOnly="true")) != 1:
+            if probes == "false":
+                assert checks == {"127.0.0.1": 0, "127.0.0.2": 0}
+                return
+            assert checks == {"127.0.0.1": 1}
+            assert (barred.status_code, "checks.allowed_networks" in barred.text) == (400, True)
+            while await hosts(http, "db", healthyOnly="true"):
                 await asyncio.sleep(0.1)
 
     with_nacos(tmp_path, body, {"nacos.probe_persistent": probes})
+
+
+def test_doctor_names_persistent_instances_without_a_probe(tmp_path: Path) -> None:
+    """A stored instance that lacks its probe is named, until its cluster's checker is NONE."""
+
+    async def register(served: Served) -> None:
+        form = {"serviceName": "db", "ip": "127.0.0.2", "port": 80, "ephemeral": "false"}
+        assert (await served.http["nacos"].post(INSTANCE, data=form)).text == "ok"
+
+    async def examine(served: Served) -> None:
+        async def details() -> list[str]:
+            settings = {"nacos.port": "1", "nacos.probe_persistent": "true"}
+            visit = DoctorVisit([served.registry], Mock(), {1: NodeFacts(settings=settings)}, 0)
+            return [each.detail async for each in doctor.check(visit)]
+
+        assert await details() == ["default/default/db 127.0.0.2:80"]
+        form = {"serviceName": "db", "clusterName": "DEFAULT", "healthChecker": '{"type":"NONE"}'}
+        form |= {"checkPort": "80", "useInstancePort4Check": "true"}
+        (await served.http["nacos"].put("/nacos/v1/ns/cluster", data=form)).raise_for_status()
+        assert await details() == []
+        await register(served)
+
+    with_nacos(tmp_path, register, {"nacos.probe_persistent": "false"})
+    with_nacos(tmp_path, examine)
 
 
 @pytest.mark.parametrize("ephemeral", ["true", "false"])

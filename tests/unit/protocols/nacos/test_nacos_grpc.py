@@ -437,21 +437,23 @@ def test_instances_end_with_their_connection(tmp_path: Path) -> None:
         async with connected(port, PYTHON) as python, connected(port, PYTHON) as other:
             await python.register("s", 1001)
             await other.register("s", 1004)
+        # Its probe must find a listener.
+        kept = port
         async with connected(port) as java:
             await java.register("s", 1002)
             await java.ok(
                 "PersistentInstanceRequest",
                 serviceName="s",
                 type="registerInstance",
-                instance={"ip": "127.0.0.2", "port": 1003},
+                instance={"ip": "127.0.0.1", "port": kept},
             )
-        await until_ports(http, "s", [1001, 1003, 1004])
+        await until_ports(http, "s", [1001, 1004, kept])
         async with connected(port, PYTHON) as python, connected(port, PYTHON) as other:
             await python.register("s", 1001)
             await python.deregister("s", 1001)
             # This client stops before it has registered again.
             await other.deregister("s", 1004)
-            assert [each.port for each in await served.registry.get("s")] == [1003]
+            assert [each.port for each in await served.registry.get("s")] == [kept]
 
     with_nacos(tmp_path, body)
 
