@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -228,13 +229,38 @@ def test_import(scene: SyncScene) -> None:
         sync.send_signal(signal.SIGTERM)
         assert sync.wait(WAIT_S) == 0
         kept = instances()
-        assert [(each.available, each.lease_ms) for each in kept] == [(True, 0)] * 2
+        assert [(each.available, each.lease_ms) for each in kept] == [(True, 120_000)] * 2
         # A restart writes nothing, and a sync of another cluster leaves these copies alone.
         assert "0 changes" in scene.once().stderr
         assert "0 changes" in scene.once("--name=west", "--remove-copies").stderr
         assert instances() == kept
         assert "2 changes" in scene.once("--remove-copies").stderr
         assert not instances()
+
+
+def test_copies_are_healthy_only_while_a_sync_reads_their_pods(scene: SyncScene) -> None:
+    """They outlast a lease while it runs, and recover with their marks when it returns."""
+    here = scene.here
+    scene.install()
+    scene.deploy("v1", 2)
+    scene.serve("orders", {"ss-govern/import": "true"})
+    with scene.connect() as registry:
+
+        def states() -> list[tuple[bool, bool]]:
+            return sorted((each.healthy, each.enabled) for each in registry.get("orders"))
+
+        with scene.running("--ttl=2"):
+            here.settle(lambda: sum(it.available for it in registry.get("orders")) == 2)
+            scene.cli("update", "orders", registry.get("orders")[0].id, "--disable")
+            before = registry.get("orders")
+            time.sleep(5)
+            assert registry.get("orders") == before
+        scene.until(states, [(False, False), (False, True)])
+        with scene.running("--ttl=2"):
+            scene.until(states, [(True, False), (True, True)])
+            with here.plane.outage():
+                scene.until(states, [(False, False), (False, True)])
+            scene.until(states, [(True, False), (True, True)])
 
 
 def test_export(scene: SyncScene) -> None:

@@ -145,6 +145,22 @@ def test_finish_can_be_forced_without_nacos(move: Move, nacos: SmallNacos) -> No
     move.until(lambda: move.new.ports("db") + move.new.ports("orders"), [(move.node.port, False)])
 
 
+def test_a_persistent_copy_is_healthy_only_while_a_bridge_runs(move: Move) -> None:
+    """It recovers with the next bridge, which also removes it if its original has gone."""
+
+    def health() -> list[bool]:
+        return [it.healthy for name in ("db", "gone") for it in move.sdk.get(name, group=GROUP)]
+
+    for name in ("db", "gone"):
+        move.old.instance("POST", name, move.node.port, ephemeral=False)
+    with move.bridge("--ttl", "2"):
+        move.until(health, [True, True])
+    move.until(health, [False, False])
+    move.old.instance("DELETE", "gone", move.node.port, ephemeral=False)
+    with move.bridge("--hold", "0"):
+        move.until(health, [True])
+
+
 def test_notices_tell_of_a_conflict_a_failing_switch_back_and_a_killed_bridge(
     nacos: SmallNacos, tmp_path: Path
 ) -> None:

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 
 import click
 
+from ssgovern import limits
 from ssgovern.bridges.kubernetes.api import KubeApi, WatchedList, patiently
 from ssgovern.bridges.kubernetes.credentials import find_access
 from ssgovern.bridges.kubernetes.exporting import LABEL_VALUE, Exporter
@@ -25,6 +26,7 @@ from ssgovern.bridges.kubernetes.syncing import (
     KubeSource,
     PersistentSide,
     WatchedLists,
+    keep_healthy,
 )
 from ssgovern.bridges.kubernetes.update_guard import keep_annotated
 from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
@@ -46,6 +48,7 @@ from ssgovern.server.api.cluster_client import ClusterClient
 
 F = TypeVar("F", bound=Callable[..., Any])
 
+_TTL_S = limits.LEASE_TTL_MS_MIN / 1000, limits.LEASE_TTL_MS_MAX / 1000
 _TIMEOUT_S = 10.0
 _OBJECT_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
 
@@ -126,14 +129,15 @@ def kubernetes() -> None:
 @click.option("--once", is_flag=True, help="Apply the difference once, and exit.")
 @click.option("--remove-copies", is_flag=True, help="Remove the imported instances, and exit.")
 @seconds_option("--interval", 1.0, 0.05, 3600, "Time between comparisons.")
+@seconds_option("--ttl", 120.0, *_TTL_S, "How long imported instances stay healthy without a sync.")
 @_access_options
 @client_command
 async def sync(target: Target, /, **given: Any) -> int:
     """Keep ss-govern and Kubernetes in step, until Ctrl-C.
 
     The pods of each Service with the label ss-govern/import=true become instances, with the version
-    and lane of their labels. Each service that --export names becomes a Service. The copies stay
-    while this command does not run.
+    and lane of their labels. Each service that --export names becomes a Service. If this command
+    stops, the imported instances become unhealthy after --ttl, and the exported Services stay.
 
     \b
     Examples:
@@ -162,11 +166,22 @@ async def sync(target: Target, /, **given: Any) -> int:
     finally:
         await cluster_client.close()
     if not is_single:
-        progress.note("stopped; the copies stay as they are")
+        progress.note(f"stopped; {_expiry(given)}")
         return EXIT_OK
     done = counted(progress.changes, "change") + (" to make" if given["dry_run"] else "")
+    if given["once"] and not (given["dry_run"] or given["remove_copies"]):
+        done += f"; {_expiry(given)}"
     progress.note(f"{counted(progress.problems, 'problem')}, {done}" if progress.problems else done)
     return EXIT_FAILED if progress.problems else EXIT_OK
+
+
+def _expiry(given: dict[str, Any]) -> str:
+    return f"imported instances become unhealthy in {given['ttl']:g} s unless a sync runs"
+
+
+def _our_side(cluster_client: ClusterClient, target: Target, ttl_s: float) -> PersistentSide:
+    place = target.namespace, target.group_name
+    return PersistentSide(cluster_client, *place, ttl_s=ttl_s, timeout_s=target.timeout_s)
 
 
 def _import(
@@ -178,9 +193,8 @@ def _import(
 ) -> Bridge:
     mirror = ImportMirror(origin_of(given["name"]))
     watched = {} if lists is None else lists.to_import(given["import_from"])
-    direction = BridgeDirection(
-        KubeSource(watched, mirror, progress), PersistentSide(cluster_client, target), mirror
-    )
+    ours = _our_side(cluster_client, target, given["ttl"])
+    direction = BridgeDirection(KubeSource(watched, mirror, progress), ours, mirror)
     return Bridge([direction], EVERY_SERVICE, progress, is_dry=given["dry_run"])
 
 
@@ -199,14 +213,17 @@ async def _run(
         directions.append(_import(cluster_client, target, given, progress, lists))
     if given["export"]:
         exporter = Exporter(given["name"], given["export"], given["istio"])
-        ours, namespace = PersistentSide(cluster_client, target), given["export_to"]
+        ours, namespace = _our_side(cluster_client, target, given["ttl"]), given["export_to"]
         directions.append(
             Export(lists, namespace, exporter, ours, progress, is_dry=given["dry_run"])
         )
     await for_each(lists.values(), WatchedList.refresh)
     for direction in directions:
         await direction.step(must_read=is_single, is_first=True)
+    imports = [each for each in directions if isinstance(each, Bridge) and not given["dry_run"]]
     if is_single:
+        for bridge in imports:
+            await bridge.renew(bridge.directions[0])
         return
     progress.note(
         f"keeping Kubernetes at {api.access.server} and ss-govern"
@@ -215,6 +232,8 @@ async def _run(
     async with TaskGroup() as tasks:
         for each in lists.values():
             tasks.create_task(each.follow())
+        for bridge in imports:
+            tasks.create_task(keep_healthy(bridge, given["ttl"]))
         await asyncio.sleep(given["interval"])
         for direction in directions:
             tasks.create_task(repeat(direction.step, given["interval"]))

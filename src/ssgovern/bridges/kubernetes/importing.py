@@ -130,7 +130,7 @@ def _status(conditions: Mapping[str, bool]) -> Status:
 
 
 class ImportMirror(Mirror):
-    """A mirror that leaves a copy alone until its original changes.
+    """A mirror that leaves a copy alone until its original changes or its lease ends.
 
     So the marks and weights of operators and rollouts hold. It delays no removal: Kubernetes does
     not lose its objects, and soon gives a pod's address to another pod.
@@ -150,7 +150,8 @@ class ImportMirror(Mirror):
         """Return the changes that are due."""
         return list(filter(self._is_due, super().plan(source, target, now_s, **options)))
 
+    def _differs(self, wanted: SideInstance, found: SideInstance) -> bool:
+        return wanted.digest != found.digest or not found.instance.healthy
+
     def _is_due(self, change: CopyChange) -> bool:
-        if isinstance(change, PutCopy):
-            return change.previous is None or change.previous.digest != change.copy.digest
-        return change.copy.service not in self.unclear
+        return isinstance(change, PutCopy) or change.copy.service not in self.unclear

@@ -5,8 +5,10 @@ Invariant: a direction removes nothing in a round in which it could not read bot
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from typing import NoReturn
 
 from ssgovern.bridges.kubernetes.api import KubeApi, KubeRefusedError, WatchedList
 from ssgovern.bridges.kubernetes.exporting import Exporter, ObjectChange
@@ -22,19 +24,16 @@ from ssgovern.bridges.kubernetes.objects import (
     annotation_of,
     origin_of,
 )
-from ssgovern.bridges.migrate.bridge import is_outage
+from ssgovern.bridges.migrate.bridge import Bridge, is_outage
 from ssgovern.bridges.migrate.copies import SideInstance
-from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.ours import OurSide
 from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, for_each
-from ssgovern.cli.options import Target
-from ssgovern.model import ServiceKey, valid_key
-from ssgovern.sdk.client.registering.registrar import InstanceRef, Registrar
+from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.sdk.client.registering.registration import checked
-from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.wire.codec import instance_to_wire
 
+_OUTAGE_TTLS = 8
+"""Pods keep running while the API server is upgraded, so copies outlast that by so many leases."""
 _ACTIONS = {"POST": "add", "PATCH": "change", "DELETE": "remove"}
 
 
@@ -93,6 +92,8 @@ class KubeSource:
         self._mirror = mirror
         self._progress, self._problems = progress, _Problems(progress)
         self._empty: set[str] = set()
+        self.read_at_s = asyncio.get_running_loop().time()
+        """When Kubernetes was last read, or else when the sync started."""
 
     async def read(self, wanted: NameFilter) -> list[SideInstance]:
         """Return the instances of the wanted services."""
@@ -105,33 +106,22 @@ class KubeSource:
                 f"no Service in the namespace {namespace} has the label {IMPORT}=true;"
                 " label one, or check --import-from"
             )
-        self._empty = found.empty
+        self._empty, self.read_at_s = found.empty, asyncio.get_running_loop().time()
         self._mirror.unclear = found.unclear
         self._problems.replace(found.unclear | found.skipped)
         return [each for each in found.instances if wanted(each.service)]
 
 
-class PersistentSide:
-    """ss-govern as the target of copies that have no lease, and so outlive the importer."""
+class PersistentSide(OurSide):
+    """ss-govern as the target of copies that become unhealthy, but stay, when their lease ends.
 
-    title = OurSide.title
-    traits = TargetTraits()
-
-    def __init__(self, cluster_client: ClusterClient, target: Target) -> None:
-        self._cluster_client, self._target = cluster_client, target
-        self._reader = OurSide(
-            cluster_client, target.namespace, target.group_name, ttl_s=0, timeout_s=target.timeout_s
-        )
-        self._registrar = Registrar(cluster_client, timeout_ms=round(target.timeout_s * 1000))
-
-    async def read(self, wanted: NameFilter) -> list[SideInstance]:
-        """Return the instances of the wanted services."""
-        return await self._reader.read(wanted)
+    They keep their marks in that way, and callers can still fall back on them.
+    """
 
     async def read_one(self, service: str) -> list[SideInstance]:
         """Return a service's instances. Unlike `read`, raise if the token may not see them."""
-        registry = await self._cluster_client.registry(self._target.namespace)
-        found = await registry.get(service, group=self._target.group_name)
+        registry = await self._cluster_client.registry(self._namespace)
+        found = await registry.get(service, group=self._group)
         return [SideInstance(service, each) for each in found]
 
     async def put(self, copy: SideInstance, previous: SideInstance | None) -> bool:
@@ -139,21 +129,28 @@ class PersistentSide:
         if previous is not None and previous.original_id != copy.original_id:
             # Another pod has the address now, and must not inherit an operator's marks.
             await self.remove(previous)
+            previous = None
         instance = checked(replace(copy.instance, ephemeral=False))
-        await self._registrar.register(self._key(copy), instance_to_wire(instance), None)
+        await self._register(copy, instance, self._lease_after(copy, previous))
         return True
 
     async def remove(self, copy: SideInstance) -> None:
         """Deregister a copy."""
         await self._registrar.deregister(InstanceRef(self._key(copy), copy.instance.id))
 
-    async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
-        """Return no copy as lost: none expires."""
-        del copies
-        return []
+    def _owner(self, copy: SideInstance) -> tuple[str, ...]:
+        # Marks belong to a lease, and the next pod at this address must not inherit them.
+        return (*super()._owner(copy), copy.original_id)
 
-    def _key(self, copy: SideInstance) -> ServiceKey:
-        return valid_key(self._target.namespace, self._target.group_name, copy.service)
+
+async def keep_healthy(bridge: Bridge, ttl_s: float) -> NoReturn:
+    """Renew the imported copies until cancelled, unless Kubernetes stays unreadable for long."""
+    [direction] = bridge.directions
+    assert isinstance(direction.source, KubeSource), "only the import has leases"
+    while True:
+        if asyncio.get_running_loop().time() - direction.source.read_at_s < _OUTAGE_TTLS * ttl_s:
+            await bridge.renew(direction)
+        await asyncio.sleep(ttl_s / 8)
 
 
 class Export:

@@ -153,9 +153,10 @@ class ThisSite(OurSide):
             # Only a registered instance can be disabled, so it is stopping until then. The digest
             # comes last, so that the next step repeats an interrupted write.
             metadata = {**instance.metadata, DIGEST: ""}
-            await self._register(copy, replace(instance, status=Status.STOPPING, metadata=metadata))
+            stopping = replace(instance, status=Status.STOPPING, metadata=metadata)
+            await self._register(copy, stopping, self._lease(copy))
             await self.switch(copy, enabled=False)
-        if (await self._register(copy, instance)).before.HasField("own"):
+        if (await self._register(copy, instance, self._lease(copy))).before.HasField("own"):
             # An operator's override would hide the registered values.
             await self._change(copy, native_pb2.InstanceChange(reset=True))
         return True

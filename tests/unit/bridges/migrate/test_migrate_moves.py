@@ -7,7 +7,7 @@ from dataclasses import dataclass, replace
 
 import pytest
 
-from ssgovern.bridges.migrate.copies import copy_of
+from ssgovern.bridges.migrate.copies import ServiceAddress, copy_of
 from ssgovern.bridges.migrate.mirror import PutCopy
 from ssgovern.bridges.migrate.nacos.planner import CycleLists, CyclePlanner
 from ssgovern.bridges.migrate.nacos.switches import (
@@ -364,6 +364,19 @@ def test_stranded_instances_outlast_a_restart_but_not_their_time() -> None:
     assert not world.missed["ours"]
     world.run(2 * HOLD_S + 5)
     assert world.serving("ours") == []
+
+
+def test_killed_clients_are_not_kept_beside_their_successors() -> None:
+    """A service's lost instances stay only until as many new ones have registered."""
+    way_back = WayBack(KEEP_S)
+    clients = [Client(port, CONNECTION, 0).listed(in_nacos=False) for port in range(20)]
+    way_back.expect(clients, 0)
+    successors = [each.key._replace(port=each.key.port + 100) for each in clients]
+
+    def kept(here: list[ServiceAddress], now_s: float) -> int:
+        return len(way_back.find_stranded(here.__contains__, lambda _: False, now_s, here))
+
+    assert [kept([], 1), kept(successors[:1], 50), kept(successors, 60)] == [20, 19, 0]
 
 
 def test_many_stops_at_our_side_are_no_failing_way_back() -> None:

@@ -1,11 +1,10 @@
 """All namespaces and groups of ss-govern as one side of the bridge.
 
-The copy of a persistent instance is persistent too. It has no lease, so it outlives the bridge.
+The copy of a persistent instance is persistent too. It stays without the bridge, but unhealthy.
 """
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from dataclasses import replace
 
 from ssgovern.bridges.migrate.copies import MARKS, SideInstance
@@ -22,7 +21,7 @@ from ssgovern.model.copies import origin_of
 from ssgovern.model.restores import is_unclaimed
 from ssgovern.protocols.nacos import document
 from ssgovern.protocols.nacos.names import PUBLIC
-from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant
+from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.sdk.client.values import ServiceSummary
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.wire.codec import instance_from_wire, instance_to_wire
@@ -84,9 +83,12 @@ class OurInstances(OurSide):
             copy = replace(copy, instance=replace(copy.instance, ephemeral=False))
         return await super().put(copy, previous)
 
-    async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
-        """Renew the copies that have a lease."""
-        return await super().renew([each for each in copies if self._lease(each)])
+    async def remove(self, copy: SideInstance) -> None:
+        """Deregister a copy. A persistent one may have outlived its lease."""
+        if as_placed(copy).lifespan is Lifespan.PERSISTENT:
+            await self._registrar.deregister(InstanceRef(self._key(copy), copy.instance.id))
+        else:
+            await super().remove(copy)
 
     async def carry(self, arrived: PlacedInstance, wanted: PlacedInstance) -> None:
         """Update an instance as an operator."""
@@ -112,7 +114,7 @@ class OurInstances(OurSide):
         old = copy.instance
         metadata = {key: value for key, value in old.metadata.items() if key not in MARKS}
         own = replace(old, id=instance_id(old.host, old.port), metadata=metadata, enabled=True)
-        message = instance_to_wire(replace(own, revision=0, registered_at_ms=0))
+        message = instance_to_wire(replace(own, revision=0, registered_at_ms=0, lease_ms=0))
         message.foreign.protocol = document.PROTOCOL
         message.foreign.document = b'{"brackets":true}' if copy.ip != old.host else b""
         if not old.enabled:
@@ -137,9 +139,6 @@ class OurInstances(OurSide):
 
     def _key(self, copy: SideInstance) -> ServiceKey:
         return as_placed(copy).place
-
-    def _lease(self, copy: SideInstance) -> LeaseGrant | None:
-        return None if as_placed(copy).lifespan is Lifespan.PERSISTENT else self._grant(copy)
 
 
 def _placed(place: ServiceKey, stored: model_pb2.Instance) -> PlacedInstance:

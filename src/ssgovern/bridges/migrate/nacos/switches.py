@@ -28,6 +28,7 @@ import math
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import chain
 from typing import NamedTuple
 
 from ssgovern.bridges.migrate.copies import ServiceAddress, is_portless
@@ -388,7 +389,8 @@ class SwitchTracker:
             is_handed = self._states.get(key, _SETTLED).handed is not None
             return is_fresh and it is not None and it.instance.healthy and not is_handed
 
-        for each in self._way_back.find_stranded(is_here, is_there, now_s):
+        listed = chain(self._ours.present, self._nacos.present)
+        for each in self._way_back.find_stranded(is_here, is_there, now_s, listed):
             self._states[each.key].stand_in = _Timed(each, now_s)
 
     def _expect_in_nacos(self, clients: Sequence[PlacedInstance], now_s: float) -> None:

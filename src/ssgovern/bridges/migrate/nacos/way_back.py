@@ -8,6 +8,7 @@ Invariant: no instance counts as stranded for longer than `keep_s` after it was 
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
 
 from ssgovern.bridges.migrate.copies import ServiceAddress
@@ -30,6 +31,8 @@ class WayBack:
         self._stranded_min = math.inf
         self._expected_at_s = self._stranded_at_s = -math.inf
         self._missed_at_s: dict[ServiceAddress, float] = {}
+        self._known: set[ServiceAddress] = set()
+        """The addresses that were listed when the watch began."""
         self.stranded: list[PlacedInstance] = []
         self.remaining_s = 0.0
         """How much longer they are kept; 0 while they may simply be on their way."""
@@ -42,9 +45,12 @@ class WayBack:
             self._stranded_min = max(2, _STRANDED_SHARE * count_processes(self._expected.values()))
 
     def find_stranded(
-        self, is_here: _Lists, is_there: _Lists, now_s: float
+        self, is_here: _Lists, is_there: _Lists, now_s: float, listed: Iterable[ServiceAddress] = ()
     ) -> list[PlacedInstance]:
-        """Update `stranded` from what the two sides list now, and return it."""
+        """Update `stranded` from what the two sides list now, and return it.
+
+        `listed` has the addresses of both sides.
+        """
         end_s = self._expected_at_s + self._keep_s
         if now_s >= min(end_s, self._stranded_at_s + _WATCH_S):
             self._expected = {}
@@ -53,6 +59,9 @@ class WayBack:
             # The others have stayed with us, or have come back.
             self._expected = away
         missing = [each for key, each in away.items() if not is_there(key)]
+        missing = self._unreplaced(
+            missing, (key for key in listed if is_here(key) or is_there(key))
+        )
         if count_processes(missing) >= self._stranded_min:
             self.stranded, self._stranded_at_s = missing, now_s
         else:
@@ -62,6 +71,22 @@ class WayBack:
         is_failing = sum(now_s - each > _MOVE_S for each in times_s) >= self._stranded_min
         self.remaining_s = end_s - now_s if is_failing else 0.0
         return self.stranded
+
+    def _unreplaced(
+        self, missing: list[PlacedInstance], healthy: Iterable[ServiceAddress]
+    ) -> list[PlacedInstance]:
+        """Leave out each service that has gained as many instances as it lacks.
+
+        Its clients have been killed and started again, at other addresses.
+        """
+        if not self._expected:
+            self._known = set()
+            return missing
+        listed = set(healthy)
+        self._known = self._known or listed | self._expected.keys()
+        gained = Counter(key.service for key in listed - self._known)
+        lacking = Counter(each.service for each in missing)
+        return [each for each in missing if gained[each.service] < lacking[each.service]]
 
 
 def count_processes(instances: Iterable[PlacedInstance]) -> int:

@@ -112,16 +112,17 @@ class OurSide:
         wanted = copy.instance
         status = wanted.status if wanted.healthy else Status.DOWN
         instance = checked(replace(wanted, status=status, healthy=True, enabled=True))
-        key, lease = self._key(copy), self._lease(copy)
+        key, lease = self._key(copy), self._lease_after(copy, previous)
         target = InstanceRef(key, instance.id, lease)
         if not wanted.enabled and (previous is None or previous.instance.enabled):
             # An instance must be registered before it can be taken out of service. Register it as
             # STOPPING, so that it receives no traffic in between.
             metadata = {**instance.metadata, DIGEST: ""}
-            await self._register(copy, replace(instance, status=Status.STOPPING, metadata=metadata))
+            stopping = replace(instance, status=Status.STOPPING, metadata=metadata)
+            await self._register(copy, stopping, lease)
             if not await self._update(target, native_pb2.InstanceChange(out_of_service=True)):
                 return True
-        before = (await self._register(copy, instance)).before
+        before = (await self._register(copy, instance, lease)).before
         # Reset any operator overrides on the copy. They would hide the values that were just
         # registered, possibly including the digest in the metadata.
         if before.HasField("own") or (before.out_of_service and wanted.enabled):
@@ -146,28 +147,37 @@ class OurSide:
             await self._registrar.deregister(target)
 
     async def renew(self, copies: Sequence[SideInstance]) -> list[SideInstance]:
-        """Renew the copies' leases, one for each service; return the copies that were lost."""
-        one_each = {copy.service: copy for copy in copies}
-        leases = [(self._key(copy), self._grant(copy)) for copy in one_each.values()]
+        """Renew the copies' leases; return the copies that were lost."""
+        one_each = {self._owner(copy): copy for copy in copies}
+        leases = [(self._key(copy), self._lease(copy)) for copy in one_each.values()]
         outcomes = dict(zip(one_each, await self._registrar.renew_all(leases), strict=True))
         for outcome in outcomes.values():
             if isinstance(outcome, SsGovernError):
                 raise outcome
-        return [copy for copy in copies if not outcomes[copy.service]]
+        return [copy for copy in copies if not outcomes[self._owner(copy)]]
 
-    async def _register(self, copy: SideInstance, instance: Instance) -> native_pb2.RegisterResult:
+    async def _register(
+        self, copy: SideInstance, instance: Instance, lease: LeaseGrant | None
+    ) -> native_pb2.RegisterResult:
         message = instance_to_wire(instance)
         if copy.foreign:
             message.foreign.protocol, message.foreign.document = copy.foreign
-        return await self._registrar.register(self._key(copy), message, self._lease(copy))
+        return await self._registrar.register(self._key(copy), message, lease)
 
     def _key(self, copy: SideInstance) -> ServiceKey:
         return valid_key(self._namespace, self._group, copy.service)
 
-    def _lease(self, copy: SideInstance) -> LeaseGrant | None:
-        return self._grant(copy)
+    def _owner(self, copy: SideInstance) -> tuple[str, ...]:
+        """Return the name of a copy's lease, which the copies of one service share."""
+        return (copy.origin, *self._key(copy))
 
-    def _grant(self, copy: SideInstance) -> LeaseGrant:
-        name = "\0".join(("migrate", copy.origin, *self._key(copy)))
+    def _lease_after(self, copy: SideInstance, previous: SideInstance | None) -> LeaseGrant | None:
+        """A stored copy that never had a lease gets none, because it would hide the leased one."""
+        old = None if previous is None else previous.instance
+        is_ownerless = old is not None and old.healthy and not (old.ephemeral or old.lease_ms)
+        return None if is_ownerless else self._lease(copy)
+
+    def _lease(self, copy: SideInstance) -> LeaseGrant:
+        name = "\0".join(("migrate", *self._owner(copy)))
         secret = hashlib.sha256(name.encode()).digest()[:SESSION_SECRET_BYTES]
         return LeaseGrant(secret, self._ttl_ms)
