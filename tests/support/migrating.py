@@ -272,7 +272,7 @@ def move_and_go_back(old: OldUser, node: NodeProcess, folder: Path) -> str:
         again = runs.once(*only, "--dry-run")
         assert (again.returncode, again.stdout) == (0, ""), again
         assert (here(legacy), there(modern)) == ([(8001, True, True)], [(9001, True)])
-        assert [it.service for it in sdk.services()] == [legacy, modern]
+        assert [it.service for it in sdk.services(group="default")] == [legacy, modern]
 
         assert runs.once(*only, "--remove-copies").returncode == 0
         runs.until(lambda: (here(legacy), there(modern)), ([], []))
@@ -316,7 +316,7 @@ def bring_configuration(old: NacosUser | ConsulUser, node: NodeProcess, folder: 
 
 
 def hold_locks(old: OldUser, ours: OldUser, node: NodeProcess, folder: Path) -> None:
-    """Hold locks and a semaphore on both sides of a bridge, which also copies a folder."""
+    """Ask for locks and a semaphore on both sides of a bridge, which also copies a folder."""
     runs, only = BridgeRuns(old, node, "default", folder), ("--service", "none")
 
     def acquire(side: OldUser, key: str) -> str:
@@ -330,7 +330,23 @@ def hold_locks(old: OldUser, ours: OldUser, node: NodeProcess, folder: Path) -> 
         acquire(side, key)
     assert runs.once("--once", *only, "--config", "shop-api/*").returncode == 0
     assert ours.http.get("/v1/kv/shop-api/?keys").json() == ["shop-api/folder/"]
+
+    def grants(key: str) -> bool:
+        asking = ours.http.put("/v1/session/create").json()["ID"]
+        lock = {"KV": {"Verb": "lock", "Key": f"{key}/txn", "Session": asking}}
+        is_granted = ours.http.put(f"/v1/kv/{key}?acquire={asking}").json() is True
+        assert ours.http.put("/v1/txn", json=[lock]).status_code == (200 if is_granted else 409)
+        return is_granted
+
+    held = acquire(ours, "held")
     with runs.running(*only):
+        runs.until(lambda: "in step" in runs.printed(), True)
+        assert not grants("locks/a leader")
+        assert ours.http.put(f"/v1/kv/held?acquire={held}").json() is True
+    assert not grants("locks/a leader")
+    with runs.running(*only, "--move-lock", "locks/*"):
+        runs.until(lambda: runs.printed().count("in step"), 2)
+        assert not grants("other")
         acquire(ours, "locks/a leader")
         acquire(ours, "locks/pool/{}")
         runs.until(lambda: "error: locks/a leader is held both" in runs.printed(), True)
@@ -339,6 +355,8 @@ def hold_locks(old: OldUser, ours: OldUser, node: NodeProcess, folder: Path) -> 
         runs.until(lambda: "locks/a leader is no longer held on both" in runs.printed(), True)
     assert runs.printed().count("error:") == 2
     assert runs.once("--dry-run", *only).returncode == 1
+    assert runs.once("--remove-copies", *only).returncode == 0
+    assert grants("other")
 
 
 def wait_serving(node: NodeProcess, *ports: int) -> None:

@@ -86,8 +86,8 @@ def test_configuration_comes_along(nodes: TwoNodes, kind: str, tmp_path: Path) -
         bring_configuration(old, nodes.ours, tmp_path)
 
 
-def test_a_lock_that_is_held_on_both_sides_is_named(nodes: TwoNodes, tmp_path: Path) -> None:
-    """Regression: a service that moved one instance at a time had two leaders, unnoticed."""
+def test_a_lock_is_granted_here_only_after_its_move(nodes: TwoNodes, tmp_path: Path) -> None:
+    """Regression: a service that moved one instance at a time had two leaders."""
     with (
         user_of("consul", nodes.ports["consul"]) as old,
         user_of("consul", nodes.ports["ours"]) as ours,

@@ -165,11 +165,19 @@ async def from_nacos(
     metavar="NAME",
     help="Group for the copied keys, as in the nodes' `consul.kv_group`.",
 )
+@patterns_option(
+    "--move-lock",
+    "moved_locks",
+    "Let ss-govern grant the locks on the keys that match; '*' for all.",
+)
 @client_command
 async def from_consul(target: Target, /, url: str, kv_group: str, **given: Any) -> int:
     """Keep in step with Consul. URL is the agent that holds the copies.
 
     The token may also be in CONSUL_HTTP_TOKEN.
+
+    Both sides could grant the same lock, so ss-govern grants only those that --move-lock names.
+    That lasts until --remove-copies, or for an hour after the bridge has stopped.
 
     \b
     Examples:

@@ -6,13 +6,14 @@ import asyncio
 import sys
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import NoReturn
 
 import click
 
 from ssgovern.bridges.migrate.bridge import Bridge, BridgeDirection
 from ssgovern.bridges.migrate.configuration import ItemCopier
-from ssgovern.bridges.migrate.locks import LockComparison
+from ssgovern.bridges.migrate.locks import LockComparison, LockGate
 from ssgovern.bridges.migrate.mirror import Mirror
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.consul import ConsulSide
@@ -33,6 +34,7 @@ from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.model import check_name
 from ssgovern.runtime.tasks import TaskGroup
+from ssgovern.sdk.client.registering.registrar import Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 
 _OtherStep = tuple[Callable[[], Awaitable[object]], float]
@@ -62,6 +64,7 @@ class BridgeOptions:
     credentials_file: str | None
     old_ca: str | None
     items: tuple[str, ...] = ()
+    moved_locks: tuple[str, ...] = ()
 
     @property
     def is_single(self) -> bool:
@@ -123,8 +126,16 @@ async def run_bridge(
                 old_items, configuration, end.origin, wanted, progress, is_dry=options.dry_run
             )
             others.append((copier.step, _ITEM_INTERVALS * options.interval))
-        if isinstance(old, ConsulSide) and not options.remove_copies:
-            others.append((LockComparison(old, configuration, progress).step, options.interval))
+        if isinstance(old, ConsulSide):
+            registrar = Registrar(cluster_client, timeout_ms=round(target.timeout_s * 1000))
+            gate = LockGate(registrar, namespace, end.origin, options.moved_locks)
+            if not options.is_single:
+                await gate.close()
+                others.append((partial(gate.keep_closed, progress), _RENEWAL_S_MAX))
+            if not options.remove_copies:
+                others.append((LockComparison(old, configuration, progress).step, options.interval))
+            elif not options.dry_run:
+                others.append((gate.open, 0.0))
         if options.is_single:
             code = await _run_once(bridge, others, options, progress)
             if end.warning and options.dry_run:

@@ -1,17 +1,63 @@
-"""Reports the Consul locks and semaphores that are held in both Consul and ss-govern.
+"""Keeps ss-govern from granting Consul's locks, and reports those that both sides hold anyway.
 
-The bridge does not hold a lock on the other side to prevent this. It learns of a release only at
-its next comparison, and by then each side may have granted the lock.
+The bridge does not hold a lock on the other side. It learns of a release only at its next
+comparison, and by then each side may have granted the lock.
 """
 
 from __future__ import annotations
 
+import hashlib
+from collections.abc import Sequence
+
+from ssgovern import limits
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.consul import ConsulSide
 from ssgovern.bridges.migrate.sides.side import FAILURES, for_each
+from ssgovern.errors import PermissionDeniedError
+from ssgovern.model.session import SESSION_SECRET_BYTES
+from ssgovern.protocols.consul.bridge_gate import gate_key, gate_record
 from ssgovern.protocols.consul.labels import SESSION
 from ssgovern.protocols.consul.names import unescaped
+from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.sdk.configuration.configuration import Configuration
+
+
+class LockGate:
+    """Keeps the record that bars locks at our Consul port; see `bridge_gate`."""
+
+    def __init__(
+        self, registrar: Registrar, namespace: str, origin: str, moved: Sequence[str]
+    ) -> None:
+        self._registrar = registrar
+        self._key, self._record = gate_key(namespace), gate_record(origin, moved)
+        # The longest lease, because Consul goes on granting locks while the bridge is down.
+        secret = hashlib.sha256(f"locks {namespace} {origin}".encode()).digest()[
+            :SESSION_SECRET_BYTES
+        ]
+        self._lease = LeaseGrant(secret, limits.LEASE_TTL_MS_MAX)
+
+    async def close(self) -> None:
+        """Write or renew the record."""
+        try:
+            await self._registrar.register(self._key, self._record, self._lease)
+        except PermissionDeniedError:
+            raise PermissionDeniedError(
+                "the bridge must keep ss-govern from granting Consul's locks: give its token the"
+                f" right register on {self._key.group}/{self._key.service}"
+            ) from None
+
+    async def keep_closed(self, progress: BridgeProgress) -> None:
+        """Like `close`, but report a failure."""
+        try:
+            await self.close()
+        except FAILURES as error:
+            progress.problem("gate", f"cannot renew the bar on Consul's locks: {error}")
+        else:
+            progress.solved("gate")
+
+    async def open(self) -> None:
+        """Remove the record, if there is one."""
+        await self._registrar.deregister(InstanceRef(self._key, self._record.id, self._lease))
 
 
 class LockComparison:

@@ -30,6 +30,8 @@ class LockHolder(NamedTuple):
     id: str
     lock_delay_ms: int
     behavior: str
+    is_barred: bool = False
+    """Whether the session may keep this lock but not get it, because Consul may grant it too."""
 
 
 class KeyState(NamedTuple):
@@ -103,7 +105,7 @@ def decide_write(state: KeyState, write: KeyWrite, now_ms: int) -> KeyChange | b
     _set_number(labels, _DELAYED_UNTIL, delayed_until_ms)
     comment = ""
     if (holder := write.acquire) is not None and state.session != holder.id:
-        if state.session or delayed_until_ms:
+        if state.session or delayed_until_ms or holder.is_barred:
             return False
         labels |= {SESSION: holder.id, _BEHAVIOR: holder.behavior}
         _set_number(labels, _DELAY, holder.lock_delay_ms)

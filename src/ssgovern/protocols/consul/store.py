@@ -31,9 +31,10 @@ from ssgovern.errors import (
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, valid_key
 from ssgovern.protocols.consul import limits as consul_limits
 from ssgovern.protocols.consul import locks, names
+from ssgovern.protocols.consul.bridge_gate import gate_key, is_moved
 from ssgovern.protocols.consul.key_copy import KeyCopy
 from ssgovern.protocols.consul.labels import OF_KEYS, SESSION
-from ssgovern.protocols.consul.locks import KeyChange, KeyState, KeyWrite
+from ssgovern.protocols.consul.locks import KeyChange, KeyState, KeyWrite, LockHolder
 from ssgovern.protocols.consul.session_rights import SessionRights
 from ssgovern.protocols.consul.sessions import ConsulSessions, holder_of
 from ssgovern.protocols.consul.settings import ConsulSettings
@@ -51,6 +52,7 @@ from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.wire.pb import configuration_pb2 as pb
+from ssgovern.wire.pb import model_pb2
 
 _logger = logging.getLogger("ssgovern.consul")
 
@@ -237,7 +239,7 @@ class KeyStore:
                     if session is None:
                         raise UnknownSessionError
                     await self.session_rights.check(caller, session)
-                    write = write._replace(acquire=holder_of(session))
+                    write = write._replace(acquire=await self._holder(caller, found, session))
                 now_ms = self._context.backend.runtime.wall_ms()
                 change = locks.decide_write(found.state, write, now_ms)
                 if isinstance(change, bool):
@@ -274,6 +276,20 @@ class KeyStore:
             return False
         return self._group != DEFAULT_GROUP or not OF_KEYS.isdisjoint(found.state.labels)
 
+    async def _holder(
+        self, caller: Caller, found: StoredKey, session: model_pb2.Instance
+    ) -> LockHolder:
+        """Return a session as the holder of a key, barred if a bridge from Consul forbids that."""
+        bridges = await self._context.service_cache.read(gate_key(self._namespace))
+        barring = [each.id for each in bridges.messages() if not is_moved(found.key, each.metadata)]
+        if barring and found.state.session != session.id:
+            reason = (
+                f"{barring[0]} may grant the lock {found.key} too. Once all its users have left"
+                " Consul, restart `migrate from-consul` with --move-lock"
+            )
+            self._context.audit.refused.note("consul", caller.address, reason)
+        return holder_of(session)._replace(is_barred=bool(barring))
+
     async def _prepare_lock(self, key: str) -> None:
         if self._is_protected(key):
             raise PermissionDeniedError(f"{key} cannot be locked: its changes need approval")
@@ -304,7 +320,8 @@ class KeyStore:
                     await self._prepare_lock(each.key)
                     if (session := await self._sessions.find(each.session)) is not None:
                         await self.session_rights.check(caller, session)
-                        holders[each.session] = holder_of(session)
+                        holder = await self._holder(caller, found[each.key], session)
+                        holders[each.session, each.key] = holder
                 states = {key: each.state for key, each in found.items()}
                 now_ms = self._context.backend.runtime.wall_ms()
                 plan = decide_transaction(operations, states, holders, now_ms, spared)

@@ -31,6 +31,8 @@ _REFUSALS = {
     "lock": 'failed to lock key "{}", lock is already held',
     "unlock": 'failed to unlock key "{}", lock isn\'t held, or is held by another session',
 }
+_Holders = Mapping[tuple[str, str], LockHolder]
+"""The live sessions, by their id and the key that they ask for."""
 
 
 class KeyOperation(NamedTuple):
@@ -102,7 +104,7 @@ def _operation(sent: BodyFields) -> KeyOperation:
 def decide_transaction(
     operations: Sequence[KeyOperation],
     before: Mapping[str, KeyState],
-    holders: Mapping[str, LockHolder],
+    holders: _Holders,
     now_ms: int,
     spared: Container[str] = (),
 ) -> TransactionPlan:
@@ -138,12 +140,12 @@ def decide_transaction(
     return plan
 
 
-def _unmet(operation: KeyOperation, state: KeyState, holders: Mapping[str, LockHolder]) -> str:
+def _unmet(operation: KeyOperation, state: KeyState, holders: _Holders) -> str:
     """Return the condition that an operation fails before it writes; empty if there is none."""
     verb, key, session = operation.verb, operation.key, operation.session
     if verb in ("lock", "unlock") and not session:
         return "missing session"
-    if verb == "lock" and session not in holders:
+    if verb == "lock" and (session, key) not in holders:
         return f'invalid session "{session}"'
     if verb in ("get", "check-index", "check-session") and not state.exists:
         return f'key "{key}" doesn\'t exist'
@@ -158,13 +160,13 @@ def _unmet(operation: KeyOperation, state: KeyState, holders: Mapping[str, LockH
     return ""
 
 
-def _write_of(operation: KeyOperation, holders: Mapping[str, LockHolder]) -> KeyWrite:
+def _write_of(operation: KeyOperation, holders: _Holders) -> KeyWrite:
     verb = operation.verb
     return KeyWrite(
         None if verb.startswith("delete") else operation.value,
         operation.flags,
         operation.known_index if verb.endswith("cas") else None,
-        holders[operation.session] if verb == "lock" else None,
+        holders[operation.session, operation.key] if verb == "lock" else None,
         operation.session if verb == "unlock" else "",
     )
 

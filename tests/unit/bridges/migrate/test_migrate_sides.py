@@ -160,7 +160,7 @@ def test_consul_keys_get_the_names_of_our_consul_port() -> None:
     item, folder = consul.read_consul_keys(entries, "kv").values()
     assert (folder.name, folder.content) == ("folder/", b"")
     assert (item.group, item.name, item.content) == ("kv", "a%20b/c", b"1")
-    assert item.labels == {"consul.flags": "7"}
+    assert item.labels == {"consul.created": "true", "consul.flags": "7"}
 
 
 def test_patterns_ignore_case_and_skipping_wins() -> None:

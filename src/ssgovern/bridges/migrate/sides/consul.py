@@ -52,8 +52,8 @@ from ssgovern.protocols.consul.labels import CREATED, FLAGS
 from ssgovern.protocols.consul.names import escaped, unescaped
 
 LOCKS_WARNING = (
-    "warning: Consul and ss-govern do not share locks or semaphores, so each can grant the same"
-    " one; stop all programs that use a lock before you start the first of them with ss-govern"
+    "Consul and ss-govern do not share locks or semaphores, so during a bridge ss-govern grants"
+    " only those that --move-lock names; add each one when all its users have left Consul"
 )
 _ITSELF = "consul"
 """The service under which Consul lists its own servers."""
