@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from pathlib import Path
+from unittest.mock import patch
 
 import dns.asyncquery
+import dns.asyncresolver
 import dns.flags
 import dns.message
 import dns.rcode
@@ -21,6 +23,7 @@ from ssgovern.protocols.dns import messages
 from ssgovern.protocols.dns.names import meaning_of
 from ssgovern.protocols.dns.records import records_of
 from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.server.service.fitness import Fitness
 from ssgovern.wire.pb import model_pb2
 
 
@@ -228,3 +231,16 @@ def test_names_of_consul_services(tmp_path: Path) -> None:
         await until_answer(served, "db.service.consul", set())
 
     with_protocols(tmp_path, "consul dns", body, {"consul.datacenter": "East"})
+
+
+def test_by_default_a_cut_off_node_answers_its_only_resolver(tmp_path: Path) -> None:
+    """Silence would fail every lookup of dnspython, which changes its id at each attempt."""
+
+    async def body(served: Served) -> None:
+        await served.registry.register("web", host="127.0.0.1", port=80)
+        with patch.object(Fitness, "may_miss_changes", True):
+            port = served.ports["dns"]
+            answer = await dns.asyncresolver.resolve_at("127.0.0.1", "web.ssg.", port=port)
+        assert str(answer[0]) == "127.0.0.1"
+
+    with_protocols(tmp_path, "dns", body)
