@@ -152,7 +152,7 @@ def test_clients_leave_a_faulty_node(site: StockSite, fault: Fault, measured: li
 
 @pytest.mark.parametrize(
     ("client", "occasion", "kind"),
-    [("eureka", "change", "reported_down"), ("zookeeper", "killed", "unlisted")],
+    [("eureka", "change", "reported_down"), ("zookeeper", "restore", "unlisted")],
 )
 def test_an_admission_hides_no_longer_fault(
     site: StockSite, client: str, occasion: str, kind: str

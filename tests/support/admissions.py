@@ -64,13 +64,13 @@ ADMISSIONS = (
         most=100, seconds=60, of="repair", manual=_WEAK_POINTS,
     ),
     Admission(
-        "zookeeper", FAULTS, "unlisted",
-        "Curator deletes its instance and creates it again after every reconnection.",
+        "zookeeper", "all_restart restore", "unlisted",
+        "A session that an outage has ended must create its instance again.",
         most=10, seconds=60, of="repair", manual=_WEAK_POINTS,
     ),
     Admission(
-        "zookeeper", FAULTS, "calls",
-        "The load balancer's cache may expire just while Curator has deleted the only instance.",
+        "zookeeper", "all_restart restore", "calls",
+        "The load balancer's cache may expire just while the only instance is missing.",
         most=4, seconds=2, of="gap", manual=_WEAK_POINTS,
     ),
     Admission(

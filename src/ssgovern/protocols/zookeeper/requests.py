@@ -299,7 +299,7 @@ class TreeRequests:
         owner = self._session.id if mode == _EPHEMERAL else 0
         service, instance = read_node(place, data, owner)
         key = self._layout.key(service)
-        if self._session.owns(key, instance.id, path):
+        if not self._session.may_create(key, instance.id, path):
             raise RequestRefusedError(Code.NODE_EXISTS)
         if owner:
             await self._session.put(caller, key, instance, path)

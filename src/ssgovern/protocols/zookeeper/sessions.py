@@ -94,6 +94,8 @@ class ClientSession:
         self._connection = context.backend.runtime.random_bytes(8).hex()
         self._owned: dict[LeaseName, bytes] = {}
         """The leases of the ephemeral nodes, each with its entry in the record."""
+        self._resumed: set[LeaseName] = set()
+        """The nodes from the last connection that this one has not written yet."""
         self._is_recorded = False
         self._has_ended = False
         self._is_probing = False
@@ -142,6 +144,7 @@ class ClientSession:
             if len(names) != 1:
                 return False
             self._owned[names[0]] = entry
+            self._resumed.add(names[0])
             if (found := services.copy_of(names[0].key).find(names[0].id)) is not None:
                 self._maybe_name(names[0].key, found)
         return True
@@ -206,6 +209,14 @@ class ClientSession:
         """Whether the session has created this ephemeral node."""
         return self._lease(key, instance_id, _digest(path)) in self._owned
 
+    def may_create(self, key: ServiceKey, instance_id: str, path: str) -> bool:
+        """Whether the session lacks this node, or has it from its last connection.
+
+        Curator creates its nodes again after a resume, and would delete one that exists.
+        """
+        name = self._lease(key, instance_id, _digest(path))
+        return name not in self._owned or name in self._resumed
+
     def check_rights(self, caller: Caller) -> None:
         """Raise unless the caller may register all of the session's instances."""
         for name in self._owned:
@@ -223,6 +234,7 @@ class ClientSession:
                 raise LimitExceededError(f"a session has at most {most} instances", limit=most)
             lifetime = Lifetime(0, self.timeout_ms)
             await self._writer.register(caller, key, instance, lifetime, holder=name.holder)
+            self._resumed.discard(name)
             self._maybe_name(key, instance)
             if name not in self._owned:
                 self._owned[name] = _digest(key.service) + _digest(name.id) + _digest(path)

@@ -256,7 +256,9 @@ def test_a_session_resumes_until_it_has_ended(tmp_path: Path) -> None:
                     assert other.create("/services/cart/a", curator(82)) == Code.OK
                 wait_until(lambda: not site.ports("cart"))
                 assert site.ports("shop") == [80, 81]
-                assert second.create("/services/shop/a", curator(80)) == Code.NODE_EXISTS
+                # Curator creates its instance again, and deletes it if that fails.
+                again = [second.create("/services/shop/a", curator(80)) for _ in range(2)]
+                assert (again, site.ports("shop")) == ([Code.OK, Code.NODE_EXISTS], [80, 81])
         with Raw(site.port, other.session) as late:
             assert late.timeout_ms == 0
         wait_until(lambda: not site.ports("shop"))
