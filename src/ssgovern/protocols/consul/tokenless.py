@@ -1,7 +1,9 @@
 """Answers the lists of a caller without a token as Consul does: with success, and empty.
 
-Spring's health indicator depends on that, because it sends no token. Invariant: a response depends
-only on the request, so the caller learns nothing.
+Spring's health indicator depends on that, because it sends no token. A lookup of a service's
+instances is refused, because its caller would conclude that the service has none.
+
+Invariant: a response depends only on the request, so the caller learns nothing.
 """
 
 from __future__ import annotations
@@ -18,8 +20,8 @@ _INDEX = 1
 _BODIES = {
     b"{}": "catalog/services agent/services agent/checks",
     b"null": "catalog/node/{node} catalog/node-services/{node}",
-    b"[]": "catalog/service/{name...} catalog/connect/{name...} catalog/nodes agent/members"
-    " health/service/{name...} health/connect/{name...} health/checks/{name...}"
+    b"[]": "catalog/connect/{name...} catalog/nodes agent/members"
+    " health/connect/{name...} health/checks/{name...}"
     " health/state/{state} health/node/{node} session/list session/node/{node}",
 }
 _EMPTY = {path: body for body, paths in _BODIES.items() for path in paths.split()}

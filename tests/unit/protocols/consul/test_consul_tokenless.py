@@ -35,7 +35,9 @@ def test_lists_are_empty_whatever_is_stored(
             }
 
         before = await answers()
-        assert {path: each[:2] for path, each in before.items()} == TOKENLESS_READS
+        # Unlike Consul's, these answers must not look like a service without instances.
+        lookups = {f"{e}/service/web": (403, "Permission denied") for e in ("catalog", "health")}
+        assert {path: each[:2] for path, each in before.items()} == TOKENLESS_READS | lookups
         waiting = asyncio.create_task(http.get("/v1/catalog/services?index=1"))
         web = {"Name": "web", "Port": 80}
         assert (await http.put("/v1/agent/service/register", json=web)).status_code == 403
