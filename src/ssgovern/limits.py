@@ -883,6 +883,10 @@ PORT_CLIENT_KEPT_MS = 900_000
 """How long such a client is listed after a request. It outlasts Consul's longest blocking query."""
 PORT_CLIENT_CHARS_MAX = 100
 """The length of the name, the version and the address that a listed client states."""
+PORT_FAULTS_MAX = 100
+"""How many clients with a harmful default of their own a node remembers for one protocol."""
+PORT_FAULT_KEPT_MS = 3_600_000
+"""How long `doctor` names such a client after the node has last seen the harm."""
 PORT_READ_KEPT_MS = 90_000
 """How long a client that polls a service or an item is listed as its user after a request."""
 PORT_READS_MAX = 200_000

@@ -9,6 +9,7 @@ from ssgovern.capability import Capability, LazyModule
 if TYPE_CHECKING:
     import ssgovern.capabilities.clients.command
     import ssgovern.capabilities.clients.console
+    import ssgovern.capabilities.clients.doctor
     import ssgovern.capabilities.clients.service
 
     here = ssgovern.capabilities.clients
@@ -22,6 +23,7 @@ def _describe() -> Capability[here.service.ClientsService, None]:
         service=lambda: here.service.ClientsService,
         run=lambda: here.service.run,
         operations=lambda: here.service.OPERATIONS,
+        doctor=lambda: here.doctor.check,
         console=lambda: here.console.CONSOLE,
         commands={
             "clients": (

@@ -14,6 +14,9 @@ from ssgovern import limits
 from ssgovern.capabilities.clients import uses
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.wire.pb.clients_pb2 import (
+    ClientFault,
+    ClientFaultsRequest,
+    ClientFaultsResponse,
     LostConnectionsRequest,
     LostConnectionsResponse,
     NamesRequest,
@@ -92,6 +95,14 @@ def _lost(call: NativeRequest[LostConnectionsRequest]) -> None:
         call.reply(LostConnectionsResponse(ids=islice(ids, _LOST_MAX)))
 
 
+def _faults(call: NativeRequest[ClientFaultsRequest]) -> None:
+    service: ClientsService = call.service
+    if call.try_admit():
+        seen = (each for port in service.ports.values() for each in port.clients.faults())
+        faults = (ClientFault(kind=kind, client=client) for kind, client in seen)
+        call.reply(ClientFaultsResponse(faults=faults))
+
+
 def _uses(call: NativeRequest[UsesRequest]) -> None:
     if call.try_admit():
         call.reply(uses.uses(call, call.service.registry, call.service.ports))
@@ -105,6 +116,7 @@ def _names(call: NativeRequest[NamesRequest]) -> None:
 OPERATIONS: dict[str, NativeOperation[Any]] = {
     "list": NativeOperation(PortClientsRequest, _list, "admin"),
     "lost": NativeOperation(LostConnectionsRequest, _lost, "admin"),
+    "faults": NativeOperation(ClientFaultsRequest, _faults, "admin"),
     # Either `read` or `config-read` shows something, and each name is checked.
     "uses": NativeOperation(UsesRequest, _uses, ""),
     "names": NativeOperation(NamesRequest, _names, ""),

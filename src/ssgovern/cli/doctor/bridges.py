@@ -49,6 +49,8 @@ class BridgeReport:
     undone_count: int = 0
     undone: str = ""
     """The recent changes to copies in Nacos that the bridge has undone."""
+    unconditional: int = 0
+    """1 if the bridge writes items to a Nacos that ignores the condition of a write."""
 
     def age_ms(self, now_ms: int) -> int:
         """Return the time since the bridge was last in step, or else since it first started."""
@@ -75,6 +77,7 @@ class BridgeReport:
             ("undone", "warning", self.undone_count, self.undone),
             ("conflicts", "warning", self.conflict_count, self.conflicts),
             ("problems", "warning", self.problem_count if state == "current" else 0, self.problems),
+            ("unconditional", "advice", self.unconditional, ""),
             ("left", "advice", self.left_count, self.left_behind),
         ]
         for name, level, count, lines in cases:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterable, Iterator
 
 from ssgovern.protocols.consul.calls import ConsulCall, ConsulRoute
@@ -9,7 +10,9 @@ from ssgovern.protocols.consul.definitions import PASSING
 from ssgovern.protocols.consul.entries import SAMPLE, ConsulEntry, Json, node_checks_of
 from ssgovern.protocols.consul.reads import ServiceReads
 from ssgovern.server.api.foreign.http import Response, json_bytes
+from ssgovern.server.api.foreign.port_clients import ClientFaultKind, PortClients
 
+_JAVA = re.compile("Java|ReactorNetty")
 _HEALTH = SAMPLE.of_health() | {"Checks": SAMPLE.checks}
 _CATALOG, _SERVICE, _CHECK = SAMPLE.of_catalog(), SAMPLE.of_node(), SAMPLE.checks[0]
 
@@ -20,7 +23,8 @@ class CatalogRoutes:
     Each handler validates the query, then gives `ServiceReads` a function that renders the answer.
     """
 
-    def __init__(self, reads: ServiceReads) -> None:
+    def __init__(self, reads: ServiceReads, clients: PortClients) -> None:
+        self._clients = clients
         self._reads = reads
 
     def routes(self) -> list[ConsulRoute]:
@@ -52,7 +56,13 @@ class CatalogRoutes:
             found = (each for each in select(entries) if not only_passing or each.status == PASSING)
             return b"[%b]" % b",".join(each.of_health_encoded for each in found)
 
-        return await self._reads.one(call, render)
+        response = await self._reads.one(call, render)
+        # Monitoring tools and proxies also ask for all instances, but they read the checks.
+        is_java = _JAVA.search(call.request.headers.get("user-agent", ""))
+        if is_java and not only_passing and b'"Status":"critical"' in response.body:
+            client = f"{call.caller.address}, for {call.request.path['name']}"
+            self._clients.note_fault(ClientFaultKind.CALLS_UNHEALTHY, client)
+        return response
 
     async def _service(self, call: ConsulCall) -> Response:
         select = _selection(call, _CATALOG, ConsulEntry.of_catalog)

@@ -47,7 +47,7 @@ async def run(node: RunContext[None, ConsulSettings]) -> AsyncIterator[None]:
     for methods, path, handle in (
         *status.routes(),
         *AgentRoutes(context, settings, directory, reads).routes(),
-        *CatalogRoutes(reads).routes(),
+        *CatalogRoutes(reads, context.clients).routes(),
         *KeyRoutes(context, store).routes(),
         *SessionRoutes(context, settings, sessions, store.session_rights).routes(),
     ):

@@ -49,6 +49,7 @@ from ssgovern.server.api.foreign.http import (
     parse_json,
 )
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
+from ssgovern.server.api.foreign.port_clients import ClientFaultKind
 from ssgovern.server.api.foreign.topic_cache import restoring_error
 from ssgovern.server.service.access import denied_under
 from ssgovern.server.service.guards import Actor
@@ -66,6 +67,8 @@ _FULL_VERSION, _VIP_VERSION = 1, -1
 The first is for the full list, and the second for a query by virtual address (VIP). Only in a delta
 response does the field vary.
 """
+_FLAP_MS = 2_000
+"""By its client's clock, an instance that was DOWN for less than this has not really failed."""
 
 
 class _Call(NamedTuple):
@@ -168,6 +171,11 @@ class EurekaRoutes:
         if is_late and await self._writer.renew(call.caller, LeaseName(key, instance.id)):
             return Response(204)
         await self._writer.register(call.caller, key, instance, Lifetime(0, wanted.lease_ms))
+        if old is not None and old.extras and 0 < wanted.dirty_ms - old.extras.dirty_ms < _FLAP_MS:
+            statuses = old.instance.status, instance.status
+            if statuses == (model_pb2.STATUS_DOWN, model_pb2.STATUS_UP):
+                client = f"{wanted.service} at {instance.host}"
+                self._context.clients.note_fault(ClientFaultKind.FLAPS, client)
         if wanted.is_overridden and old is None:
             # The client says that an operator had set it to OUT_OF_SERVICE. That override was lost
             # when the client's earlier registration expired. Restore it, provided that the client

@@ -36,6 +36,7 @@ from ssgovern.sdk.configuration.syntax import TYPES
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
+from ssgovern.server.api.foreign.port_clients import ClientFaultKind
 from ssgovern.server.service.guards import Guard
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
@@ -174,6 +175,9 @@ class NacosItems:
         version = await self.cached.read(caller, key, identity)
         if version is None:
             raise NotFoundError("config data not exist", name=key.service)
+        if version.secret:
+            client = f"{caller.address}, {key.service}"
+            self._context.clients.note_fault(ClientFaultKind.STORES_SECRET, client)
         return version, version.content or b""
 
     async def md5(self, caller: Caller, item: CachedItem, identity: AudienceIdentity) -> str:

@@ -47,7 +47,10 @@ class SeataServer:
         self.context, self.settings, self.coordinator = context, settings, coordinator
         self.advertised = advertised
         self.participants = Participants(
-            coordinator, context.backend.runtime.wall_ms, settings.distinct_databases
+            coordinator,
+            context.backend.runtime.wall_ms,
+            settings.distinct_databases,
+            context.clients,
         )
         self.connections: dict[SeataConnection, None] = {}
         self._logged: set[tuple[str, str]] = set()

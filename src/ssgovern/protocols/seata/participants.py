@@ -21,6 +21,7 @@ from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.limits import REQUEST_BYTES_MAX
 from ssgovern.sdk.transactions.worker import Worker
+from ssgovern.server.api.foreign.port_clients import ClientFaultKind, PortClients
 from ssgovern.wire.pb import transactions_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.node")
@@ -45,8 +46,13 @@ class Participants:
     """The connections that have announced resources. Run `serve`, `offer` and `clean`."""
 
     def __init__(
-        self, coordinator: Coordinator, wall_ms: Callable[[], int], distinct_databases: str
+        self,
+        coordinator: Coordinator,
+        wall_ms: Callable[[], int],
+        distinct_databases: str,
+        clients: PortClients,
     ) -> None:
+        self._clients = clients
         self._distinct_databases, self._warnings = distinct_databases, HourlyWarnings(_logger)
         self._coordinator, self._wall_ms = coordinator, wall_ms
         self._worker = Worker(coordinator.client, self._carry_out, room=limits.ORDERS_MAX)
@@ -149,6 +155,9 @@ class Participants:
                 return pb.Answer(result=pb.RETRY, reason=reason, finding=pb.NOT_DONE)
         for participant in candidates:
             answer = await participant.order(body)
+            if order.mode == pb.TCC and not answer.status:
+                client = f"{order.application}, {order.resource} in {order.id}"
+                self._clients.note_fault(ClientFaultKind.REPEATS_TCC, client)
             # MySQL shows a prepared branch only to the connection that holds it.
             if answer.status not in _UNKNOWN_XA:
                 break

@@ -617,6 +617,14 @@ WORDING = {
         Text("the bridge to Nacos has problems: {n}", "到 Nacos 的桥有 {n} 个问题"),
         Text("the bridge's output names each of them.", "桥的输出中列出了每个问题。"),
     ),
+    "nacos-bridge.unconditional": (
+        Text(
+            "Nacos is older than 2.3, so the bridge can overwrite an edit there if the same item"
+            " is edited in ss-govern at the same moment",
+            "Nacos 的版本低于 2.3，如果同一配置项在两侧同时被修改，桥可能覆盖 Nacos 中的修改",
+        ),
+        Text("edit items on one side only.", "请只在一侧修改配置项。"),
+    ),
     "nacos-bridge.left": (
         Text(
             "things that the bridge to Nacos cannot carry: {n}",

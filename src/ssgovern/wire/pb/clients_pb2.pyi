@@ -119,3 +119,21 @@ class LostConnectionsResponse(_message.Message):
     IDS_FIELD_NUMBER: _ClassVar[int]
     ids: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, ids: _Optional[_Iterable[str]] = ...) -> None: ...
+
+class ClientFaultsRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...
+
+class ClientFaultsResponse(_message.Message):
+    __slots__ = ("faults",)
+    FAULTS_FIELD_NUMBER: _ClassVar[int]
+    faults: _containers.RepeatedCompositeFieldContainer[ClientFault]
+    def __init__(self, faults: _Optional[_Iterable[_Union[ClientFault, _Mapping]]] = ...) -> None: ...
+
+class ClientFault(_message.Message):
+    __slots__ = ("kind", "client")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    CLIENT_FIELD_NUMBER: _ClassVar[int]
+    kind: str
+    client: str
+    def __init__(self, kind: _Optional[str] = ..., client: _Optional[str] = ...) -> None: ...

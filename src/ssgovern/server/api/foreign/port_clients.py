@@ -10,6 +10,7 @@ import hashlib
 import math
 from collections import OrderedDict
 from collections.abc import Callable, Collection, Iterable, Iterator
+from enum import StrEnum
 from functools import partial
 from typing import NamedTuple
 
@@ -23,6 +24,15 @@ from ssgovern.wire.pb import applied_pb2
 
 _CHARS_MAX = limits.PORT_CLIENT_CHARS_MAX
 _TITLES = {"dns": "DNS", "zookeeper": "ZooKeeper", "spring-config": "Spring"}
+
+
+class ClientFaultKind(StrEnum):
+    """A harmful default of another product's client, which a port can see but not prevent."""
+
+    CALLS_UNHEALTHY = "client-calls-unhealthy"
+    FLAPS = "client-flaps"
+    STORES_SECRET = "client-stores-secret"
+    REPEATS_TCC = "client-repeats-tcc"
 
 
 class SeenClient(NamedTuple):
@@ -79,6 +89,21 @@ class PortClients:
         self._lacks_reads_until_s = -math.inf
         self._requests = _RecentClients(limits.PORT_CLIENT_KEPT_MS)
         self._logins = _RecentClients(tickets.LIFE_MS)
+        self._faults: OrderedDict[tuple[ClientFaultKind, str], float] = OrderedDict()
+        """When each was last seen; the least recent first."""
+
+    def note_fault(self, kind: ClientFaultKind, client: str) -> None:
+        """Record a client for `doctor`."""
+        fault = kind, client[: 2 * _CHARS_MAX]
+        self._faults[fault] = self._now_s()
+        self._faults.move_to_end(fault)
+        if len(self._faults) > limits.PORT_FAULTS_MAX:
+            self._faults.popitem(last=False)
+
+    def faults(self) -> list[tuple[ClientFaultKind, str]]:
+        """Return the recent arguments of `note_fault`."""
+        since_s = self._now_s() - limits.PORT_FAULT_KEPT_MS / 1000.0
+        return [fault for fault, seen_s in self._faults.items() if seen_s > since_s]
 
     def note(self, client: SeenClient) -> None:
         """Record a request."""
