@@ -155,6 +155,7 @@ def test_a_persistent_copy_is_healthy_only_while_a_bridge_runs(move: Move) -> No
         move.old.instance("POST", name, move.node.port, ephemeral=False)
     with move.bridge("--ttl", "2"):
         move.until(health, [True, True])
+        move.until(lambda: "Nacos is older than 2.3" in move.run("doctor").stdout, wanted=True)
     move.until(health, [False, False])
     move.old.instance("DELETE", "gone", move.node.port, ephemeral=False)
     with move.bridge("--hold", "0"):

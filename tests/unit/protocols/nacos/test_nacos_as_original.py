@@ -14,7 +14,7 @@ from support.nacos_clients import connected, hosts, with_nacos
 
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.protocols.nacos import doctor
-from ssgovern.wire.pb.health_pb2 import NodeFacts
+from ssgovern.wire.pb.health_pb2 import HEALTH_DOCTOR, HealthRequest
 
 INSTANCE, CONFIGS = "/nacos/v1/ns/instance", "/nacos/v1/cs/configs"
 
@@ -113,8 +113,8 @@ def test_doctor_names_persistent_instances_without_a_probe(tmp_path: Path) -> No
 
     async def examine(served: Served) -> None:
         async def details() -> list[str]:
-            settings = {"nacos.port": "1", "nacos.probe_persistent": "true"}
-            visit = DoctorVisit([served.registry], Mock(), {1: NodeFacts(settings=settings)}, 0)
+            facts = await served.node.health.facts(HealthRequest(depth=HEALTH_DOCTOR))
+            visit = DoctorVisit([served.registry], Mock(), {1: facts}, 0)
             return [each.detail async for each in doctor.check(visit)]
 
         assert await details() == ["default/default/db 127.0.0.2:80"]

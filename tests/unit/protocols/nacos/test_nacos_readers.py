@@ -41,7 +41,10 @@ def test_a_refused_data_source_is_named(tmp_path: Path, caplog: pytest.LogCaptur
 
         async def advice() -> list[str]:
             facts = await served.node.health.facts(HealthRequest(depth=HEALTH_DOCTOR))
-            return [each.detail async for each in doctor.check(Mock(facts={1: facts}))]
+            return [
+                each.detail
+                async for each in doctor.check(Mock(facts={1: facts}, namespaces=[served.registry]))
+            ]
 
         # Regression: a follower of a whole group counted as a refused reader.
         await registry.config_prefix("")
@@ -138,7 +141,14 @@ def test_doctor_names_a_client_that_has_stopped_listening(
     async def body(served: Served) -> None:
         async def advice() -> str:
             facts = await served.node.health.facts(HealthRequest(depth=HEALTH_DOCTOR))
-            return "".join([each.detail async for each in doctor.check(Mock(facts={1: facts}))])
+            return "".join(
+                [
+                    each.detail
+                    async for each in doctor.check(
+                        Mock(facts={1: facts}, namespaces=[served.registry])
+                    )
+                ]
+            )
 
         await served.registry.configuration.publish("a.txt", "1")
         async with connected(served.ports["nacos"], python, labels={"module": "config"}) as client:

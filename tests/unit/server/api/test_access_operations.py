@@ -220,7 +220,7 @@ _NATIVE_READS = """
     CHANGES SUBSCRIBE UNSUBSCRIBE SUBSCRIBERS AWAIT_APPLIED READ_SHARD SESSIONS EVENTS AUDIT
     config.check config.review config.proposals config.list config.find config.count config.groups
     config.read_release clients.list rollouts.newest rollouts.history rollouts.recent
-    rollouts.to_approve clients.uses clients.names clients.lost
+    rollouts.to_approve clients.uses clients.names clients.lost clients.faults
     config.namespaces config.namespace_names
     telemetry.alarm_documents telemetry.alarm_notices telemetry.alarm_changes telemetry.alarms
     telemetry.alarm_history telemetry.changes telemetry.item_changes telemetry.item_clients
