@@ -14,7 +14,7 @@ from typing import NamedTuple
 
 from ssgovern.protocols.consul.entries import index_of
 from ssgovern.protocols.consul.fields import parse_unsigned
-from ssgovern.protocols.consul.labels import CREATE_INDEX, FLAGS, LOCK_INDEX, SESSION
+from ssgovern.protocols.consul.labels import CREATE_INDEX, CREATED, FLAGS, LOCK_INDEX, SESSION
 
 _DELAY = "consul.lock-delay-ms"
 _BEHAVIOR = "consul.behavior"
@@ -30,6 +30,8 @@ class LockHolder(NamedTuple):
     id: str
     lock_delay_ms: int
     behavior: str
+    is_barred: bool = False
+    """Whether the session may keep this lock but not get it, because Consul may grant it too."""
 
 
 class KeyState(NamedTuple):
@@ -103,7 +105,7 @@ def decide_write(state: KeyState, write: KeyWrite, now_ms: int) -> KeyChange | b
     _set_number(labels, _DELAYED_UNTIL, delayed_until_ms)
     comment = ""
     if (holder := write.acquire) is not None and state.session != holder.id:
-        if state.session or delayed_until_ms:
+        if state.session or delayed_until_ms or holder.is_barred:
             return False
         labels |= {SESSION: holder.id, _BEHAVIOR: holder.behavior}
         _set_number(labels, _DELAY, holder.lock_delay_ms)
@@ -118,6 +120,8 @@ def decide_write(state: KeyState, write: KeyWrite, now_ms: int) -> KeyChange | b
         return True
     if state.exists:
         _set_number(labels, CREATE_INDEX, state.create_index)
+    else:
+        labels[CREATED] = "true"
     return KeyChange(write.value, labels, comment)
 
 

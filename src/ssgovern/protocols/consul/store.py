@@ -28,12 +28,13 @@ from ssgovern.errors import (
     RevisionConflictError,
     SsGovernError,
 )
-from ssgovern.model import ServiceKey, valid_key
+from ssgovern.model import DEFAULT_GROUP, ServiceKey, valid_key
 from ssgovern.protocols.consul import limits as consul_limits
 from ssgovern.protocols.consul import locks, names
+from ssgovern.protocols.consul.bridge_gate import gate_key, is_moved
 from ssgovern.protocols.consul.key_copy import KeyCopy
-from ssgovern.protocols.consul.labels import SESSION
-from ssgovern.protocols.consul.locks import KeyChange, KeyState, KeyWrite
+from ssgovern.protocols.consul.labels import OF_KEYS, SESSION
+from ssgovern.protocols.consul.locks import KeyChange, KeyState, KeyWrite, LockHolder
 from ssgovern.protocols.consul.session_rights import SessionRights
 from ssgovern.protocols.consul.sessions import ConsulSessions, holder_of
 from ssgovern.protocols.consul.settings import ConsulSettings
@@ -51,6 +52,7 @@ from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.wire.pb import configuration_pb2 as pb
+from ssgovern.wire.pb import model_pb2
 
 _logger = logging.getLogger("ssgovern.consul")
 
@@ -87,7 +89,6 @@ class KeyStore:
         self._as_node = ItemsFor.client(context, _NOBODY).unrestricted()
         self._sessions = sessions
         self._namespace, self._group = settings.namespace, settings.kv_group
-        self._is_group_chosen = "kv_group" in settings.model_fields_set
         self._warnings = HourlyWarnings(_logger)
         self.copy = KeyCopy(context, self._namespace, self._group)
         every_key = ServiceKey(self._namespace, self._group, "*")
@@ -150,7 +151,7 @@ class KeyStore:
     async def read_prefix(self, prefix: str, *, values: bool) -> list[StoredKey]:
         """Return the keys that start with `prefix`, sorted.
 
-        If `values` is False, only the key names in the result are meaningful.
+        If `values` is False, only the names and labels in the result are meaningful.
         """
         found = await self._collect(prefix, values=values)
         if not (values and any(each.key.endswith(_SEMAPHORE) for each in found)):
@@ -185,7 +186,7 @@ class KeyStore:
         if await self._is_abandoned(key, labels.get(SESSION, "")):
             return await self.read(key)
         if not values:
-            return StoredKey(key, KeyState(exists=True))
+            return StoredKey(key, KeyState(exists=True, labels=labels))
         pushed = self.copy.versions.get(key)
         if pushed is None or pushed.revision != revision or pushed.content_elsewhere:
             return await self.read(key)
@@ -238,7 +239,7 @@ class KeyStore:
                     if session is None:
                         raise UnknownSessionError
                     await self.session_rights.check(caller, session)
-                    write = write._replace(acquire=holder_of(session))
+                    write = write._replace(acquire=await self._holder(caller, found, session))
                 now_ms = self._context.backend.runtime.wall_ms()
                 change = locks.decide_write(found.state, write, now_ms)
                 if isinstance(change, bool):
@@ -247,18 +248,47 @@ class KeyStore:
                     return True
         raise _too_busy(key)
 
-    def warn_of_tree_deletion(self, caller: Caller, keys: Sequence[str]) -> None:
-        """Name the keys of a recursive delete, unless an operator has chosen their group."""
-        if keys and not self._is_group_chosen:
-            more = f" and {len(keys) - _NAMED_MAX} more" if len(keys) > _NAMED_MAX else ""
-            self._warnings.warn(
-                "a recursive delete by the Consul client at %s covers %s in the default group,"
-                " where other programs keep their configuration too. `ss-govern changes` shows how"
-                " to restore items. Set consul.kv_group to a group of its own, or to `default` if"
-                " you mean to share it",
-                caller.address,
-                ", ".join(keys[:_NAMED_MAX]) + more,
+    def deletable(self, caller: Caller, prefix: str, keys: Sequence[StoredKey]) -> list[str]:
+        """Return those of the keys under a prefix that a recursive delete removes.
+
+        The empty prefix stands for Consul's own keys. Any other raises PermissionDeniedError if it
+        covers an item that is not one of them.
+        """
+        kept = [each.key for each in keys if not self._is_own(each)]
+        more = f" and {len(kept) - _NAMED_MAX} more" if len(kept) > _NAMED_MAX else ""
+        named = ", ".join(kept[:_NAMED_MAX]) + more
+        if kept and prefix:
+            raise PermissionDeniedError(
+                f"{prefix!r} covers rules or other programs' items ({named}), so nothing was"
+                " deleted: use a longer prefix, or delete those by name first"
             )
+        if kept:
+            self._warnings.warn(
+                "the Consul client at %s deletes all keys. These stay, because they are rules or"
+                " other programs' items: %s",
+                caller.address,
+                named,
+            )
+        return [each.key for each in keys if self._is_own(each)]
+
+    def _is_own(self, found: StoredKey) -> bool:
+        if found.key.startswith("@"):
+            return False
+        return self._group != DEFAULT_GROUP or not OF_KEYS.isdisjoint(found.state.labels)
+
+    async def _holder(
+        self, caller: Caller, found: StoredKey, session: model_pb2.Instance
+    ) -> LockHolder:
+        """Return a session as the holder of a key, barred if a bridge from Consul forbids that."""
+        bridges = await self._context.service_cache.read(gate_key(self._namespace))
+        barring = [each.id for each in bridges.messages() if not is_moved(found.key, each.metadata)]
+        if barring and found.state.session != session.id:
+            reason = (
+                f"{barring[0]} may grant the lock {found.key} too. Once all its users have left"
+                " Consul, restart `migrate from-consul` with --move-lock"
+            )
+            self._context.audit.refused.note("consul", caller.address, reason)
+        return holder_of(session)._replace(is_barred=bool(barring))
 
     async def _prepare_lock(self, key: str) -> None:
         if self._is_protected(key):
@@ -274,25 +304,29 @@ class KeyStore:
     ) -> TransactionPlan:
         """Run a transaction: write all its changes or none, and return what it did.
 
-        `admit` applies the caller's rights to a plan before it is written. A key that is only read
-        may change between that read and the write.
+        `admit` applies the caller's rights to a plan before it is written. The keys that it names
+        cannot change until it is written, but a tree that it reads can.
         """
         items = ItemsFor.client(self._context, caller)
+        named = sorted({each.key for each in operations if not each.is_tree})
         async with AsyncExitStack() as queues:
-            for key in sorted({each.key for each in operations if each.verb in WRITES}):
+            for key in named if any(each.verb in WRITES for each in operations) else ():
                 await queues.enter_async_context(self._writing.setdefault(key, asyncio.Lock()))
             for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
                 found = await self._read_for(operations)
+                spared = self._spared(caller, operations, found)
                 holders = {}
                 for each in (each for each in operations if each.verb == "lock"):
                     await self._prepare_lock(each.key)
                     if (session := await self._sessions.find(each.session)) is not None:
                         await self.session_rights.check(caller, session)
-                        holders[each.session] = holder_of(session)
+                        holder = await self._holder(caller, found[each.key], session)
+                        holders[each.session, each.key] = holder
                 states = {key: each.state for key, each in found.items()}
                 now_ms = self._context.backend.runtime.wall_ms()
-                plan = admit(decide_transaction(operations, states, holders, now_ms), found)
-                numbers = await self._publish_all(items, found, plan.changes)
+                plan = decide_transaction(operations, states, holders, now_ms, spared)
+                plan = admit(plan, found)
+                numbers = await self._publish_all(items, found, plan.changes, named)
                 if numbers is None:
                     continue
                 for at, result in enumerate(plan.results):
@@ -302,6 +336,16 @@ class KeyStore:
                         plan.results[at] = result._replace(state=state)
                 return plan
         raise _too_busy(operations[0].key)
+
+    def _spared(
+        self, caller: Caller, operations: Sequence[KeyOperation], found: Mapping[str, StoredKey]
+    ) -> set[str]:
+        """Return the keys that a transaction's recursive deletes leave. Raises as `deletable`."""
+        spared: set[str] = set()
+        for prefix in (each.key for each in operations if each.verb == "delete-tree"):
+            covered = {k: e for k, e in found.items() if e.state.exists and k.startswith(prefix)}
+            spared |= covered.keys() - self.deletable(caller, prefix, [*covered.values()])
+        return spared
 
     async def _read_for(self, operations: Sequence[KeyOperation]) -> dict[str, StoredKey]:
         found: dict[str, StoredKey] = {}
@@ -313,10 +357,18 @@ class KeyStore:
         return found
 
     async def _publish_all(
-        self, items: ItemsFor, found: Mapping[str, StoredKey], changes: Mapping[str, KeyChange]
+        self,
+        items: ItemsFor,
+        found: Mapping[str, StoredKey],
+        changes: Mapping[str, KeyChange],
+        named: Sequence[str],
     ) -> dict[str, int] | None:
-        """Publish changes atomically; return each key's version, or None after a lost race."""
-        if len(changes) <= 1:
+        """Publish changes atomically; return each key's version, or None after a lost race.
+
+        A change to one of the `named` keys also counts as a lost race.
+        """
+        fences = [key for key in named if changes and key not in changes]
+        if len(changes) + len(fences) <= 1:
             numbers = {k: await self._publish(items, found[k], each) for k, each in changes.items()}
             return numbers if all(numbers.values()) else None
         if len(changes) > CONFIG_RELEASE_ITEMS_MAX:
@@ -328,9 +380,13 @@ class KeyStore:
             names.escaped(key): ToRelease(_version_of(found[key], each), found[key].newest)
             for key, each in changes.items()
         }
+        for key in fences:
+            same = _version_of(found[key], KeyChange(found[key].state.value))
+            wanted[names.escaped(key)] = ToRelease(same, found[key].newest, is_condition=True)
         for item, each in wanted.items():
             if not each.version.deleted:
-                await items.validate_or_text(self.item_of(names.unescaped(item)), each.version)
+                validator = self._as_node if each.is_condition else items
+                await validator.validate_or_text(self.item_of(names.unescaped(item)), each.version)
         # The name starts like a key, so that a right to the keys' prefix covers the release.
         unique = self._context.backend.runtime.random_bytes(8).hex()
         name = self.item_of(f"{min(changes)[:_RELEASE_PREFIX_CHARS_MAX]}.txn-{unique}")

@@ -256,7 +256,9 @@ def test_a_session_resumes_until_it_has_ended(tmp_path: Path) -> None:
                     assert other.create("/services/cart/a", curator(82)) == Code.OK
                 wait_until(lambda: not site.ports("cart"))
                 assert site.ports("shop") == [80, 81]
-                assert second.create("/services/shop/a", curator(80)) == Code.NODE_EXISTS
+                # Curator creates its instance again, and deletes it if that fails.
+                again = [second.create("/services/shop/a", curator(80)) for _ in range(2)]
+                assert (again, site.ports("shop")) == ([Code.OK, Code.NODE_EXISTS], [80, 81])
         with Raw(site.port, other.session) as late:
             assert late.timeout_ms == 0
         wait_until(lambda: not site.ports("shop"))
@@ -270,6 +272,25 @@ def test_a_session_resumes_until_it_has_ended(tmp_path: Path) -> None:
             assert late.timeout_ms == 0
 
     with_site(tmp_path, body, {"zookeeper.grace_ms": "0"})
+
+
+def test_a_recursive_delete_leaves_rules_and_shared_items(tmp_path: Path) -> None:
+    """It removes the client's own tree, but no service's item and none of the default group."""
+
+    def body(site: Site) -> None:
+        items = site.sdk.configuration
+        kept = {"default": "orders.txt", "shop": "@orders/notes"}
+        with site.kazoo() as client:
+            for group, name in kept.items():
+                site.run(items.publish(name, "x", group=group))
+                with pytest.raises(exceptions.NoAuthError):
+                    client.delete(f"/dubbo/config/{group}", recursive=True)
+                assert [each.name for each in site.run(items.items(group=group))] == [name]
+            client.create("/config/orders/a", b"1")
+            client.delete("/config/orders", recursive=True)
+            assert not site.run(items.items(group="zookeeper-config"))
+
+    with_site(tmp_path, body)
 
 
 def test_limits_of_a_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
