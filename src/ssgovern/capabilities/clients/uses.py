@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 from ssgovern import limits
 from ssgovern.core.registry.subscriptions import MaskedPattern, Target
-from ssgovern.model import SHARDS, ServiceKey, ShardId
+from ssgovern.model import SHARDS, ServiceKey, SessionId, ShardId
 from ssgovern.model.hosts import folded, without_brackets
 from ssgovern.model.instance import application_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
@@ -50,7 +50,9 @@ def uses(
     may_see = _rights(call, request.credential if call.is_node else "")
     response = pb.UsesResponse(more=not all(each.clients.is_complete for each in ports.values()))
     room, listed = _RESPONSE_BYTES, set()
-    for key, instance in _instances(registry, request.text, may_see) if text else ():
+    hosts: dict[SessionId, set[str]] = {}
+    for key, owner, instance in _instances(registry, request.text, may_see) if text else ():
+        hosts.setdefault(owner, set()).add(instance.host)
         application = application_of(key.service, instance.metadata)
         if request.brief and (key, application) in listed:
             continue
@@ -61,7 +63,7 @@ def uses(
             response.more = True
             break
     named = set[str]()
-    for protocol, application, address, topics in _clients(call, ports):
+    for protocol, application, address, topics in _clients(call, ports, hosts):
         is_named = text and (text in application.casefold() or folded(text) == folded(address))
         if not (is_named or address in addresses or wanted):
             continue
@@ -93,7 +95,7 @@ def names(
         if idle_ms < limits.PORT_READ_KEPT_MS
     )
     found: dict[str, str] = {}
-    for source in (_clients(call, ports), recent):
+    for source in (_clients(call, ports, {}), recent):
         for _, application, address, topics in source:
             if application and address in addresses and found.get(address) != application:
                 is_shown = address not in found and (sees_all or any(map(may_see, topics())))
@@ -108,19 +110,24 @@ def _rights(call: _Call, credential: str) -> Callable[[ServiceKey], bool]:
     def may_see(topic: ServiceKey) -> bool:
         capability, group = split_group(topic.group)
         # Every governed program follows many documents of rules, which have their own page.
-        is_ours = topic.namespace == SYSTEM_NAMESPACE or topic.service.startswith("@")
-        if is_ours or capability not in ("", "config"):
+        is_rules = topic.service.startswith("@") and "/ssg-" in topic.service
+        if is_rules or topic.namespace == SYSTEM_NAMESPACE or capability not in ("", "config"):
             return False
         return call.access.allows(principal, TO_READ[capability], topic._replace(group=group))
 
     return may_see
 
 
-def _clients(call: _Call, ports: Mapping[str, ProtocolContext]) -> Iterator[_Client]:
+def _clients(
+    call: _Call, ports: Mapping[str, ProtocolContext], hosts: Mapping[SessionId, set[str]]
+) -> Iterator[_Client]:
     for who, targets in call.subscribers():
         if who.client_name != NODE_CLIENT_NAME:
             name = "" if who.client_name.startswith(_UNNAMED) else who.client_name
             host = who.stated_address or without_brackets(who.address.rpartition(":")[0])
+            # A program may register another address than the one from which it connects.
+            if len(registered := hosts.get(who.session_id, set())) == 1:
+                [host] = registered
             yield "ss-govern", name.partition(" (")[0], host, _lazily(targets)
     for protocol, port in ports.items():
         for each in port.clients.all_readers():
@@ -139,7 +146,7 @@ def _lazily(targets: Collection[Target]) -> Callable[[], Collection[ServiceKey]]
 
 def _instances(
     registry: RegistryService, text: str, may_see: Callable[[ServiceKey], bool]
-) -> Iterator[tuple[ServiceKey, model_pb2.Instance]]:
+) -> Iterator[tuple[ServiceKey, SessionId, model_pb2.Instance]]:
     """Yield the instances at an address, or of an application. Replicas answer too."""
     # With its length in front, the text is found only as a whole field, which saves decoding.
     field, wanted = varint(len(text.encode())) + text.encode(), text.casefold()
@@ -151,4 +158,4 @@ def _instances(
                     instance = model_pb2.Instance.FromString(each.encoded)
                     application = application_of(key.service, instance.metadata)
                     if is_named or text in (instance.host, application):
-                        yield key, instance
+                        yield key, each.session_id, instance
