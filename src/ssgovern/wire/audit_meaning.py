@@ -7,11 +7,13 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from ssgovern.model.names import DEFAULT_GROUP, SYSTEM_NAMESPACE
-from ssgovern.model.namespaces import PRODUCTION_PREFIX
+from ssgovern.model.names import DEFAULT_GROUP, DEFAULT_NAMESPACE, SYSTEM_NAMESPACE
+from ssgovern.model.namespaces import NAMESPACES_GROUP, PRODUCTION_PREFIX
 from ssgovern.wire.pb import native_pb2
 
 _MARK = f"{SYSTEM_NAMESPACE}/{DEFAULT_GROUP}/{PRODUCTION_PREFIX}"
+_RECORD = f"{DEFAULT_NAMESPACE}/{NAMESPACES_GROUP}/"
+NAMED = "namespace.name"
 _OF_MARK = {"config.publish": "namespace.marked", "config.delete": "namespace.unmarked"}
 
 
@@ -39,6 +41,8 @@ def meaning_of(entry: native_pb2.AuditEntry) -> Meaning:
         return Meaning(operation, subject)
     if operation in _OF_MARK and subject.startswith(_MARK):
         return Meaning(_OF_MARK[operation], subject.removeprefix(_MARK))
+    if operation == "config.publish" and subject.startswith(_RECORD):
+        return Meaning(NAMED, subject.removeprefix(_RECORD))
     for each in entry.changes:
         match operation, each.name:
             case "access.set_role", "approval":

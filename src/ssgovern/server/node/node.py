@@ -248,6 +248,7 @@ class Node:
         self.access.is_behind = lambda: True
         self.access_commands = AccessCommands(self.decide_access, runtime)
         self.audit = Audit(runtime.wall_ms)
+        self.audit.tokens = lambda: self.access.state.tokens.values()
         self.fitness = Fitness(asyncio.get_running_loop().time)
         self._audit_log = AuditLog(self.audit)
         self.cluster_client = ClusterClient(self._own_client)

@@ -12,14 +12,15 @@ from __future__ import annotations
 import heapq
 import re
 from collections import Counter, deque
-from collections.abc import Awaitable, Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from functools import lru_cache
-from itertools import islice
+from itertools import accumulate, islice
 from urllib.parse import unquote
 
 from ssgovern import limits
+from ssgovern.core.controller.access import Token
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnauthenticatedError
-from ssgovern.model.authors import person_of
+from ssgovern.model.authors import person_of, token_id_of, with_note
 from ssgovern.model.hosts import counted_as
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.passwords import HIDDEN, is_credential, without_passwords
@@ -30,6 +31,10 @@ from ssgovern.wire.pb import native_pb2
 
 OK = "ok"
 READ_SECRET = "config.read_secret"
+_PART = re.compile(r"\*.+\*")
+_SERVICE_ROLE = re.compile(r"\bservice\.([\w-]+)\.[\w-]+\.([\w-]+)")
+"""The role that `access grant` makes, with its namespace and service."""
+_REFUSED_AGAIN_MS = 600_000
 _NODE = re.compile(r"node [0-9]+|a node")
 
 Changed = tuple[str, str, str]
@@ -66,11 +71,24 @@ def _is_refusal(way: str, error: SsGovernError | None) -> bool:
     return isinstance(error, UnauthenticatedError) and way != "console"
 
 
-def matches(entry: native_pb2.AuditEntry, wanted: native_pb2.AuditRequest) -> bool:
-    """Whether a request selects an entry."""
+def _fits(wanted: str, name: str) -> bool:
+    """Whether a name is the wanted one in any letter case. `*TEXT*` wants a part of a name."""
+    wanted, name = wanted.lower(), name.lower()
+    return wanted[1:-1] in name if _PART.fullmatch(wanted) else wanted == name
+
+
+def _is_by(who: str, wanted: str, tokens: Collection[str]) -> bool:
+    token_id = token_id_of(who).partition(" ")[0]
+    return token_id in tokens or any(_fits(wanted, it) for it in (who, person_of(who), token_id))
+
+
+def matches(
+    entry: native_pb2.AuditEntry, wanted: native_pb2.AuditRequest, tokens: Collection[str] = ()
+) -> bool:
+    """Whether a request selects an entry. `tokens` are the ids that its `who` names by a note."""
     if 0 < wanted.before <= entry.number or 0 < wanted.before_ms <= entry.time_ms:
         return False
-    if wanted.who and wanted.who not in (entry.who, person_of(entry.who)):
+    if wanted.who and not _is_by(entry.who, wanted.who, tokens):
         return False
     if wanted.outcome not in ("", entry.outcome, OK if entry.outcome == OK else "failed"):
         return False
@@ -84,22 +102,30 @@ def _is_about(entry: native_pb2.AuditEntry, wanted: native_pb2.AuditRequest) -> 
     meaning = meaning_of(entry)
     if meaning.is_of_namespace and meaning.subject == wanted.namespace:
         return not (wanted.item or service)
+    item = wanted.item.lower()
     if subject.startswith("/"):
         # A request that was rejected before its operation was known has only its path.
-        path = f"{unquote(subject)}/"
-        names = (each for each in (wanted.namespace, service) if each)
-        return wanted.item in path and all(f"/{each}/" in path for each in names)
+        parts = (path := unquote(subject)).split("/")
+        has_service = not service or any(_fits(service, part) for part in parts)
+        return item in path.lower() and wanted.namespace in ("", *parts) and has_service
+    if entry.operation.startswith("access."):
+        roles = " ".join((subject, *(each.after for each in entry.changes if each.name == "roles")))
+        return not item and any(
+            wanted.namespace in ("", namespace) and (not service or _fits(service, name))
+            for namespace, name in _SERVICE_ROLE.findall(roles)
+        )
     namespace, _, rest = subject.partition("/")
     name = rest.partition("/")[2] or rest
     is_item = entry.operation.startswith("config.") or entry.action.endswith("_config")
     members = [each.name for each in entry.changes] if entry.operation == "config.release" else []
     # A service's rules and its other own items begin with `@SERVICE/`.
-    own = f"@{service}/" if is_item else f"{service}/"
+    owned = name.removeprefix("@") if not is_item or name.startswith("@") else ""
+    owners = accumulate(owned.split("/"), "{}/{}".format)
     return (
         bool(rest)
         and wanted.namespace in ("", namespace)
-        and (not wanted.item or (is_item and any(wanted.item in e for e in (name, *members))))
-        and (not service or f"{name}/".startswith(own))
+        and (not item or (is_item and any(item in e.lower() for e in (name, *members))))
+        and (not service or any(_fits(service, owner) for owner in owners))
     )
 
 
@@ -125,24 +151,33 @@ class _RateLimit:
 
         The limit on entries per minute also bounds the size of this counter.
         """
-        self._total = 0
+        self._total = self._period = 0
+        self._refusals: set[tuple[str, str]] = set()
+        """The refused connections that were recorded in this period, by address and reason."""
         self.dropped = 0
         """The number of entries dropped since the last one that was recorded."""
 
-    def allows(self, origin: str, now_ms: int) -> bool:
+    def allows(self, origin: str, now_ms: int, refusal: str = "") -> bool:
+        """Count an entry. `refusal` is why a connection was refused, which a program repeats."""
+        if now_ms // _REFUSED_AGAIN_MS != self._period:
+            self._period = now_ms // _REFUSED_AGAIN_MS
+            self._refusals.clear()
         minute = now_ms // 60_000
         if minute != self._minute:
             self._minute, self._total = minute, 0
             self._written.clear()
         address = _counted_as(origin)
         if (
-            self._total >= limits.AUDIT_LIMITED_PER_MINUTE
+            (address, refusal) in self._refusals
+            or self._total >= limits.AUDIT_LIMITED_PER_MINUTE
             or self._written[address] >= limits.AUDIT_LIMITED_PER_ADDRESS_PER_MINUTE
         ):
             self.dropped += 1
             return False
         self._total += 1
         self._written[address] += 1
+        if refusal:
+            self._refusals.add((address, refusal))
         return True
 
 
@@ -163,6 +198,8 @@ class Audit:
         """The number of entries that could not be written to disk."""
         self.on_entry: Callable[[native_pb2.AuditEntry], None] = _ignore
         self.search_files: FileSearch | None = None
+        self.tokens: Callable[[], Iterable[Token]] = tuple
+        """Returns the stored tokens, which pages show by their notes."""
         self.forgotten = self._forgotten_bookkeeping = 0
         """The highest number of an entry that may be only in the files."""
 
@@ -197,7 +234,8 @@ class Audit:
         now_ms = self._wall_ms()
         if principal is None or error is not None:
             rate = self._rate_unknown if principal is None else self._rate_known
-            if not rate.allows(origin, now_ms):
+            is_retried = action == "hello" and isinstance(error, UnauthenticatedError)
+            if not rate.allows(origin, now_ms, str(error) if is_retried else ""):
                 return
             if rate.dropped:
                 detail = f"and {rate.dropped} more before it, not written; {detail}".rstrip("; ")
@@ -243,6 +281,16 @@ class Audit:
             self.forgotten = max(self.forgotten, kept[0].number)
         kept.append(entry)
 
+    def tokens_named(self, who: str) -> set[str]:
+        """Return the ids of the tokens whose note is `who`, alone or as pages show it."""
+        return {
+            token.id
+            for token in (self.tokens() if who else ())
+            if any(
+                _fits(who, it) for it in (token.note, with_note(f"token {token.id}", token.note))
+            )
+        }
+
     def page(self, request: native_pb2.AuditRequest) -> native_pb2.AuditResponse:
         """Return entries from memory, the newest first."""
         newest_first = heapq.merge(
@@ -253,8 +301,9 @@ class Audit:
             key=lambda entry: entry.number,
             reverse=True,
         )
+        tokens = self.tokens_named(request.who)
         found = islice(
-            (each for each in newest_first if matches(each, request)), _page_size(request)
+            (each for each in newest_first if matches(each, request, tokens)), _page_size(request)
         )
         return native_pb2.AuditResponse(node_id=self.node_id, entries=found, is_filtered=True)
 

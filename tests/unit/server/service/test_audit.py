@@ -1,10 +1,13 @@
-"""Rate limits on the audit entries that unauthenticated clients can cause."""
+"""Rate limits on the audit entries that unauthenticated clients can cause, and searches."""
 
 from __future__ import annotations
+
+from typing import Any
 
 import pytest
 
 from ssgovern import limits
+from ssgovern.core.controller.access import Token
 from ssgovern.errors import (
     NotFoundError,
     SsGovernError,
@@ -70,3 +73,43 @@ def test_anonymous_entries_do_not_limit_known_users() -> None:
     for _ in range(2 * limits.AUDIT_LIMITED_PER_MINUTE):
         noted.note(ANN, "10.0.0.1")
     assert len(noted.entries) == 3 * limits.AUDIT_LIMITED_PER_MINUTE + 1
+
+
+def test_a_program_that_is_refused_again_and_again_gets_few_entries() -> None:
+    """Its first refusal is recorded, and a later entry counts the others."""
+    noted = Noted()
+    for noted.now_ms in range(0, 600_001, 2_000):
+        noted.audit.note(None, "10.0.0.1:9", "native", "hello", error=UnauthenticatedError("gone"))
+    assert [each.detail for each in noted.entries] == [
+        "gone",
+        "and 299 more before it, not written gone",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("wanted", "subjects"),
+    [
+        ({"who": "Harness"}, ["shop/default/orders/a"]),
+        ({"who": "9B04"}, ["shop/default/orders/a"]),
+        ({"who": "harness (token 9b04)"}, ["shop/default/orders/a"]),
+        ({"who": "harn"}, []),
+        ({"who": "*harn*"}, ["shop/default/orders/a"]),
+        ({"service": "ORDERS"}, ["service.shop.default.orders", "shop/default/orders/a"]),
+        ({"service": "order"}, []),
+        ({"service": "*order*", "who": "ANN"}, ["service.shop.default.orders"]),
+        ({"namespace": "x2"}, ["default/nacos-namespaces/x2"]),
+        ({"item": "X2"}, ["default/nacos-namespaces/x2"]),
+    ],
+)
+def test_a_search_finds_what_pages_show(wanted: dict[str, Any], subjects: list[str]) -> None:
+    """Names match in any letter case, and a token also by its note or its bare id."""
+    audit = Noted().audit
+    audit.tokens = lambda: [Token("9b04", b"", note="harness")]
+    for who, operation, subject in (
+        (Principal("token 9b04", "token:9b04"), "instance.update", "shop/default/orders/a"),
+        (ANN, "access.set_role", "service.shop.default.orders"),
+        (ANN, "config.publish", "default/nacos-namespaces/x2"),
+    ):
+        audit.note(who, "::1", "http", "post", operation=operation, subject=subject)
+    found = audit.page(native_pb2.AuditRequest(**wanted)).entries
+    assert [each.subject for each in found] == subjects

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import re
 from collections.abc import Callable
 
 from ssgovern.bilingual import SEMICOLON, Language, Text
-from ssgovern.wire.audit_meaning import meaning_of
+from ssgovern.wire.audit_meaning import NAMED, meaning_of
 from ssgovern.wire.pb import native_pb2
 
 LINE = re.compile(r"line (\d+)")
@@ -24,7 +25,21 @@ def shown_changes(entry: native_pb2.AuditEntry) -> list[native_pb2.AuditField]:
     meaning = meaning_of(entry)
     if meaning.operation == entry.operation:
         return [*entry.changes]
+    if meaning.operation == NAMED:
+        return _of_record(entry)
     return [] if meaning.is_mark else [e for e in entry.changes if e.name not in _IN_THE_SENTENCE]
+
+
+def _of_record(entry: native_pb2.AuditEntry) -> list[native_pb2.AuditField]:
+    """Return a namespace's changed name and description, which are stored as a line of JSON."""
+    lines = [each for each in entry.changes if LINE.fullmatch(each.name)]
+    try:
+        old = dict(json.loads("".join(each.before for each in lines) or "{}"))
+        new = dict(json.loads("".join(each.after for each in lines) or "{}"))
+    except (ValueError, TypeError):
+        return [*entry.changes]  # The log has cut a long line.
+    changes = ((name, str(old.get(name, "")), str(new.get(name, ""))) for name in {**old, **new})
+    return [native_pb2.AuditField(name=n, before=a, after=b) for n, a, b in changes if a != b]
 
 
 def changes_in_words(

@@ -73,14 +73,15 @@ class AuditLog:
         assert self._disk is not None, "entries are forgotten only after `open`"
         loop, response = asyncio.get_running_loop(), native_pb2.AuditResponse()
         found: list[native_pb2.AuditEntry] = []
+        tokens = self._audit.tokens_named(request.who)
         for files in (self._files, self._unauthenticated):
             deadline_s, own = loop.time() + limits.AUDIT_SEARCH_MS / 2000, 0
             rotations = files.rotations
             for lines in files.backwards(self._disk):
                 oldest = next(filter(None, map(_parsed, lines)), None)
                 if oldest is not None and oldest.number < request.before:
-                    entries = filter(None, map(_parsed, _candidates(lines, request)))
-                    matching = [each for each in entries if matches(each, request)]
+                    entries = filter(None, map(_parsed, _candidates(lines, request, tokens)))
+                    matching = [each for each in entries if matches(each, request, tokens)]
                     found, own = found + matching, own + len(matching)
                 await asyncio.sleep(0)
                 if own >= request.limit:
@@ -208,11 +209,13 @@ def _fields(message: native_pb2.AuditEntry | native_pb2.AuditField) -> dict[str,
     }
 
 
-def _candidates(lines: list[bytes], request: native_pb2.AuditRequest) -> list[bytes]:
+def _candidates(
+    lines: list[bytes], request: native_pb2.AuditRequest, tokens: set[str]
+) -> list[bytes]:
     """Leave out the lines that cannot match. That is far cheaper than parsing them."""
-    for text in (request.who, request.namespace, request.item, request.service):
-        if plain := max(_PLAIN.findall(text), key=len, default="").encode():
-            lines = [each for each in lines if plain in each]
+    for text in ("" if tokens else request.who, request.namespace, request.item, request.service):
+        if plain := max(_PLAIN.findall(text), key=len, default="").lower().encode():
+            lines = [each for each in lines if plain in each.lower()]
     if request.outcome:
         lines = [each for each in lines if (b'"outcome": "ok"' in each) == (request.outcome == OK)]
     return lines
