@@ -51,6 +51,7 @@ class CollectorFinder:
         """The collectors that were down at the last refresh. They may have restarted since."""
         self.local_host = ""
         """The address from which this process reaches its node."""
+        self.cluster_id = b""
         self.has_asked = threading.Event()
         self.is_doubted = False
         """Set by the reporter when a collector failed, to refresh the list sooner."""
@@ -92,6 +93,7 @@ class CollectorFinder:
         self._credential = client.credential
         local_host = await client.local_host(timeout=_ASK_S)
         self.local_host = self.local_host or local_host
+        self.cluster_id = client.watches.cluster_id()
         found = await find_collectors(client, timeout=_ASK_S)
         up: list[CollectorEndpoint] = []
         down: list[CollectorEndpoint] = []

@@ -246,8 +246,9 @@ class ReportSource:
     def _read_machine(self, now_s: float) -> list[Measurement]:
         # Only one process reports the machine's samples: the one that holds the claim. Processes of
         # different clusters may share a machine, and each cluster needs its own samples. So the
-        # claim's name includes a collector's id, which identifies the cluster.
-        cluster = min((each.id for each in self.finder.endpoints), default="")
+        # claim's name includes the cluster's id. Collectors of two clusters may have the same id.
+        collector = min((each.id for each in self.finder.endpoints), default="")
+        cluster = collector and f"{self.finder.cluster_id.hex()} {collector}"
         is_able = self.settings.samples and self._courier.is_accepted and cluster
         if is_able and self.claim.acquire(f"{cluster} {self.namespace} {self._machine_name}"):
             self._machine = self._machine or MachineSampler()
