@@ -56,7 +56,7 @@ def listed(calls: list[tuple[str, int]], hours: int, kept_from_s: int = 0) -> li
     return sorted((NOW_S - each.time_ms // 1000, each.text) for each in found.changes)[::-1]
 
 
-START, BACK = "version v2 started", "calls moved from version v2 to v1"
+START, BACK = "version v2 started to receive calls", "calls moved from version v2 to v1"
 OLD = 30 * HOUR_S
 
 

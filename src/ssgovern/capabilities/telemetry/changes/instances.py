@@ -345,7 +345,9 @@ def _moved(key: ServiceKey, move: VersionMove, until_ms: int) -> SystemChange:
     (start_ms, end_ms, version, _), left = move.step, move.left
     change = _deployment(move.kind, key, version, min(end_ms, until_ms) - 1)
     what = {
-        "first-call": Text(change.text, change.text_zh),
+        "first-call": Text(
+            f"version {version} started to receive calls", f"版本 {version} 开始收到调用"
+        ),
         "again": Text(f"version {version} received calls again", f"版本 {version} 再次收到调用"),
         "back": Text(
             f"calls moved from version {left} to {version}", f"调用从版本 {left} 转到 {version}"
