@@ -58,7 +58,7 @@ class InputProblem(Catalog):
     )
     HIDDEN_RULE = Text(
         "rule {} can never match: rule {} of {} comes before it and matches all of its requests."
-        " Reorder them, or narrow the earlier one",
+        " Edit or narrow the earlier one, or reorder them in the YAML",
         "有规则永远无法匹配：{2} 的规则 {1} 排在它前面，且匹配它的全部请求。"
         "请编辑那条规则，或缩小请求范围",
     )
