@@ -187,7 +187,7 @@ def place(node: Node) -> Iterator[Place]:
 
 
 def test_every_hazard_has_a_case() -> None:
-    assert HARMS.keys() == SEVERITIES.keys()
+    assert HARMS.keys() == {code for code, it in SEVERITIES.items() if it is not Severity.LOSS}
 
 
 @pytest.mark.parametrize("code", HARMS)

@@ -16,7 +16,7 @@ from ssgovern.capabilities.configuration import guards, required_rights
 from ssgovern.capabilities.configuration.content.audit_diff import acceptance_changes, purge_changes
 from ssgovern.capabilities.configuration.item import CONFIG, without_content
 from ssgovern.capabilities.configuration.review.changes import ReviewContext
-from ssgovern.capabilities.configuration.review.refusal import check_hazards
+from ssgovern.capabilities.configuration.review.refusal import check_hazards, check_secret_kept
 from ssgovern.capabilities.configuration.review.warnings import may_warn, review
 from ssgovern.capabilities.configuration.service import VersionDraft
 from ssgovern.capabilities.configuration.validating.formats import claim_on
@@ -96,6 +96,7 @@ def _unless_harmful(
         propose(draft)
         return
     name, version = draft.location.name, draft.entry.published.version
+    check_secret_kept(call.service, name, request)
     check_hazards(call, name, request.version, version, partial(propose, draft), release)
 
 

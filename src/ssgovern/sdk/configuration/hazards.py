@@ -27,11 +27,16 @@ class Severity(Enum):
     """It refuses the change that brings this about, unless its caller or the rule accepts it."""
     REVERSAL = "reversal"
     """It refuses a change that undoes an operator's decision, unless its caller accepts it."""
+    LOSS = "loss"
+    """It refuses a change that leaves programs with nothing, unless its caller accepts it."""
 
 
 KEY_REVIVED, SWITCH_OFF = "key-revived", "switch-off"
 OPEN_ENTRY, ANY_AUDIENCE, ANY_CONSUMER = "open-entry", "any-audience", "any-consumer"
+EMPTY_SECRET, LAST_INSTANCE = "empty-secret", "last-instance"
 SEVERITIES = {
+    EMPTY_SECRET: Severity.LOSS,
+    LAST_INSTANCE: Severity.LOSS,
     KEY_REVIVED: Severity.REVERSAL,
     SWITCH_OFF: Severity.REVERSAL,
     OPEN_ENTRY: Severity.EXPOSURE,
@@ -72,6 +77,12 @@ def check_accepted(warnings: Iterable[ChangeWarning], accepted: Collection[str])
             field="accept",
             hazards=codes,
         )
+
+
+def refuse_unless_accepted(code: str, message: str, accepted: Collection[str]) -> None:
+    """Like `check_accepted`, for one hazard that no review has found."""
+    assert severity_of(code) is not Severity.ADVICE, "every hazard is in the table"
+    check_accepted([ChangeWarning(code, message, needs_acceptance=True)], accepted)
 
 
 async def in_safe_order(changes: Iterable[T], make: Callable[[T], Awaitable[object]]) -> None:

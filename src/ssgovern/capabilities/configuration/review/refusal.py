@@ -19,7 +19,13 @@ from ssgovern.capabilities.configuration.validating.formats import (
     claim_on,
 )
 from ssgovern.model import ServiceKey
-from ssgovern.sdk.configuration.hazards import Severity, check_accepted, severity_of
+from ssgovern.sdk.configuration.hazards import (
+    EMPTY_SECRET,
+    Severity,
+    check_accepted,
+    refuse_unless_accepted,
+    severity_of,
+)
 from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.server.api.native.capabilities import NativeRequest
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -64,6 +70,24 @@ def check_hazards(
     is_long = format_.is_long(version.compiled, [before, *siblings, *history])
     oldest = 0 if item is None else item.oldest
     call.compute(_with_history, find, change, history, oldest, then=decide, long=is_long)
+
+
+def check_secret_kept(
+    service: ConfigService, key: ServiceKey, request: pb.PublishConfigRequest
+) -> None:
+    """Refuse to replace a secret's content by nothing, which nobody would see in a diff."""
+    sent = request.version
+    if sent.content or sent.deleted or sent.restores:
+        return
+    item = service.item_named(key)
+    present = None if item is None else item.present
+    if (
+        present is not None
+        and present.size_bytes
+        and (present.secret or sent.secret or request.secret)
+    ):
+        message = f"the secret {key.service} would be empty"
+        refuse_unless_accepted(EMPTY_SECRET, message, sent.accepted)
 
 
 def _with_history(
