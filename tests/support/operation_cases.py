@@ -381,7 +381,9 @@ _OF_ITEMS = [
 _ROLLOUTS, _ROLLOUT = "/namespaces/default/rollouts/default", "/rollouts/default/default/NAME"
 
 
-async def _rollout(scene: Scene, state: str = "judging", **plan: str) -> None:
+async def _rollout(
+    scene: Scene, state: str = "judging", is_on_hold: bool = False, **plan: str
+) -> None:
     record = RolloutRecord(
         namespace="default",
         group="default",
@@ -392,6 +394,7 @@ async def _rollout(scene: Scene, state: str = "judging", **plan: str) -> None:
         started_ms=1,
         state=state,
         since_ms=1,
+        is_on_hold=is_on_hold,
         kept_out=["v2"] if state == "rolled-back" else [],
     )
     await scene.served.node.server.services["rollouts"].ledger.write(state_of(record), 0)
@@ -449,6 +452,12 @@ _OF_RELEASES = [
     *(
         Case(f"rollouts.{each}", "config-publish read", _rollout, _commands(each))
         for each in ("promote", "hold", "abort")
+    ),
+    Case(
+        "rollouts.resume",
+        "config-publish read",
+        partial(_rollout, is_on_hold=True),
+        _commands("resume"),
     ),
     Case(
         "rollouts.abort",

@@ -26,12 +26,16 @@ class RolloutCommandAsk(Ask):
     """A command to a service's newest rollout."""
 
     command: Command | Literal["admit"] = Field(
-        description="`promote` passes the step or ends a hold; `promote-all` skips all judging; "
+        description="`resume` ends a hold, and never passes a step; `promote` ends a hold, or "
+        "else passes the step; `promote-all` skips all judging; "
         "`admit` lets in a version that is kept out"
     )
     version: Text = Field(default="", description="for `admit`; empty: the only one")
     number: int = Field(default=0, ge=0, description="only if this is still the rollout; 0: any")
     step: int | None = Field(default=None, ge=0, description="only if it is still at this step")
+    stopped: bool | None = Field(
+        default=None, description="only if it still is, or is not, stopped so that `resume` applies"
+    )
 
 
 class ServiceRolloutAsk(RolloutAsk):

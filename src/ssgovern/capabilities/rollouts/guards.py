@@ -7,7 +7,10 @@ from ssgovern.server.service.guards import Guard
 
 START = Guard("rollouts.start", PUBLISH.right)
 OF_COMMANDS = {
-    **{verb: Guard(f"rollouts.{verb}", PUBLISH.right) for verb in ("promote", "hold", "admit")},
+    **{
+        verb: Guard(f"rollouts.{verb}", PUBLISH.right)
+        for verb in ("promote", "hold", "resume", "admit")
+    },
     "abort": Guard("rollouts.abort", PUBLISH.right, "write"),
     "approve": Guard("rollouts.approve", APPROVE.right),
 }

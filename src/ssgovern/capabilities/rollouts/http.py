@@ -103,7 +103,7 @@ OPERATIONS = (
     Operation(
         "steerRollout",
         f"{_GROUP}/commands",
-        "Promote, hold or abort a service's rollout, or admit a version that it keeps out",
+        "Promote, hold, resume or abort a service's rollout, or admit a version that it keeps out",
         view.RolloutView,
         _command,
         errors=_STEERING,

@@ -434,6 +434,11 @@ class Rollout:
         return self.wait.kind is WaitKind.CRITICAL and bool(self.holding_alarms)
 
     @property
+    def can_resume(self) -> bool:
+        """Whether the rollout has stopped, and a person may let it go on without passing a step."""
+        return self.is_on_hold or self.awaits_recovery or self.awaits_callers or self.awaits_alarm
+
+    @property
     def must_be_stopped(self) -> bool:
         """Whether a worker's new instances had a strike, and work on until somebody stops them."""
         is_struck = self.state == "withdrawn" and not self.fleet.wanted_new

@@ -115,9 +115,10 @@ class RolloutOperations:
         # A rollout that waits for a healthy instance of its winner must not keep a hotfix away.
         if last is not None and not last.is_over and last.wait.kind is not WaitKind.WINNER:
             raise RevisionConflictError(
-                f"rollout {last.number} of {key.service} is {last.state}: wait for it with "
-                f"`ss-govern rollout status {key.service} --wait"
-                f"{place_options(key.namespace, key.group)}`, or abort it"
+                f"rollout {last.number} of {key.service} is {wording.state(last)}: wait for it "
+                f"with `ss-govern rollout status {key.service} --wait"
+                f"{place_options(key.namespace, key.group)}`"
+                f"{'' if last.is_decided else ', or abort it'}"
             )
         if last is not None and not last.marks.is_tidy and plan.config:
             raise RevisionConflictError(
@@ -202,7 +203,11 @@ class RolloutOperations:
             raise PermissionDeniedError(
                 "somebody else has to approve your rollout", action="config-approve"
             )
-        if asked.number not in (0, rollout.number) or asked.step not in (None, rollout.step):
+        if (
+            asked.number not in (0, rollout.number)
+            or asked.step not in (None, rollout.step)
+            or asked.stopped not in (None, rollout.can_resume)
+        ):
             raise RevisionConflictError("the rollout has changed in the meantime: check its status")
 
     def _shown(self, rollout: Rollout) -> Rollout:

@@ -162,8 +162,12 @@ _READER_HARMED = Text(
     "{detail} 也读取该配置项，使用 {new} 后比之前更差",
 )
 _ON_HOLD = Text(
-    "on hold: promote the rollout to continue. It is still rolled back if {new} is worse",
-    "已暂停：推进后继续。如果 {new} 更差，仍会回滚",
+    "on hold: resume the rollout to continue. It is still rolled back if {new} is worse",
+    "已暂停：继续发布后才会进入下一步。如果 {new} 更差，仍会回滚",
+)
+_WITHDRAWN_ON_HOLD = Text(
+    "on hold, and {new} gets no traffic: abort the rollout, or resume it to try {new} again",
+    "已暂停，{new} 没有流量：请中止发布，或继续发布以重试 {new}",
 )
 _PASSED = Text("step passed", "本步已通过")
 _TIMES = {
@@ -309,6 +313,8 @@ def page_of(key: ServiceKey) -> str:
 
 def state(rollout: Rollout | RolloutEvent, language: Language = "en") -> str:
     """Name a state."""
+    if isinstance(rollout, Rollout) and rollout.is_on_hold and rollout.state != "withdrawn":
+        return Text("on hold", "已暂停").of(language)
     is_serving = isinstance(rollout, Rollout) and rollout.still_serves
     return (_STILL_SERVES if is_serving else _STATES[rollout.state]).of(language)
 
@@ -526,7 +532,8 @@ def waiting(rollout: Rollout, language: Language = "en") -> str:
     if is_comparing and rollout.fleet.running_new and not rollout.fleet.running_old:
         return _filled(_ALONE, rollout, language, "")
     if rollout.is_on_hold:
-        return _filled(_ON_HOLD, rollout, language, "")
+        is_withdrawn = rollout.state == "withdrawn"
+        return _filled(_WITHDRAWN_ON_HOLD if is_withdrawn else _ON_HOLD, rollout, language, "")
     (kind, subject), texts = rollout.wait, rollout.wait.kind.text
     if rollout.must_be_stopped:
         texts = _STOP_THEM

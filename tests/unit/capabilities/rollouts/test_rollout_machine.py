@@ -221,7 +221,30 @@ def test_the_judge_runs_while_a_step_waits(how: str) -> None:
         run.obey("hold")
     seen = {"behind": Wait(WaitKind.CALLERS, "web")} if how == "unacknowledged" else {}
     assert run.wait(600, **seen)[1] == 5
-    assert run.wait(10, FAILING, **seen) == ("withdrawn", 0)
+    assert run.wait(10, FAILING, **seen) == ("reverting" if how == "hold" else "withdrawn", 0)
+
+
+def test_a_hold_after_a_withdrawal_says_that_resuming_tries_again() -> None:
+    run = Run()
+    run.wait(20)
+    assert run.wait(10, FAILING) == ("withdrawn", 0)
+    run.obey("hold")
+    assert run.wait(600) == ("withdrawn", 0)
+    assert "resume it to try v2 again" in wording.waiting(run.rollout)
+    run.obey("resume")
+    assert run.wait(30) == ("judging", 5)
+
+
+@pytest.mark.parametrize("seconds", [20, 600])
+def test_a_second_resume_passes_no_step(seconds: int) -> None:
+    run = Run()
+    before = run.wait(seconds)
+    run.obey("hold")
+    assert wording.state(run.rollout) == "on hold"
+    run.obey("resume")
+    with pytest.raises(RevisionConflictError, match="not on hold"):
+        run.obey("resume")
+    assert (run.rollout.state, run.rollout.percent) == before
 
 
 def test_lost_instances_are_a_strike_unless_the_old_version_lost_some_too() -> None:

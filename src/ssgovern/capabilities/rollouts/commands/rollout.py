@@ -371,35 +371,80 @@ async def history(target: Target, /, service: str) -> None:
 
 
 async def _steer(
-    target: Target, service: str, command: str, *, wait: bool = False, script: str = ""
+    target: Target, service: str, command: str, *, wait: bool = False, script: str = "", **seen: int
 ) -> int:
     async with connected(target) as registry, naming_group(target, registry, service):
         client = _client(registry, target, service)
-        found = await client.rollout("command", {"command": command})
+        found = await client.rollout("command", {"command": command, **seen})
         return await _report(client, target, found, wait=wait, script=script)
+
+
+_if_rollout = click.option(
+    "--if-rollout",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Only if the rollout has this number.",
+)
+
+
+def _seen(if_rollout: int | None, if_step: int | None = None) -> dict[str, Any]:
+    """Return a command's preconditions. People count the steps from 1."""
+    seen: dict[str, Any] = {"number": if_rollout} if if_rollout else {}
+    return seen | ({"step": if_step - 1, "stopped": False} if if_step else {})
 
 
 @rollout.command()
 @click.argument("service")
 @click.option("--all", "to_all", is_flag=True, help="Skip all remaining steps and comparisons.")
+@_if_rollout
+@click.option(
+    "--if-step",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Only if it is at its Nth step, and not on hold.",
+)
 @_waiting
 @client_command
-async def promote(target: Target, /, service: str, to_all: bool, wait: bool, script: str) -> int:
+async def promote(
+    target: Target,
+    /,
+    service: str,
+    to_all: bool,
+    if_rollout: int | None,
+    if_step: int | None,
+    wait: bool,
+    script: str,
+) -> int:
     """Go to the next step without waiting for the comparison, or resume after `hold`.
 
     If the rollout is already promoted or rolled back, this stops it from waiting for callers to
     acknowledge, or for a healthy instance of the version that stays.
     """
     command = "promote-all" if to_all else "promote"
-    return await _steer(target, service, command, wait=wait, script=script)
+    return await _steer(
+        target, service, command, wait=wait, script=script, **_seen(if_rollout, if_step)
+    )
 
 
 @rollout.command()
 @click.argument("service")
+@_if_rollout
+@_waiting
 @client_command
-async def hold(target: Target, /, service: str) -> int:
-    """Stay at the current step until `promote`. A worse version is still rolled back."""
-    return await _steer(target, service, "hold")
+async def resume(
+    target: Target, /, service: str, if_rollout: int | None, wait: bool, script: str
+) -> int:
+    """Go on after `hold`, or after a stop for an alarm or a caller. This never skips a step."""
+    return await _steer(target, service, "resume", wait=wait, script=script, **_seen(if_rollout))
+
+
+@rollout.command()
+@click.argument("service")
+@_if_rollout
+@client_command
+async def hold(target: Target, /, service: str, if_rollout: int | None) -> int:
+    """Stay at the current step until `resume`. A worse version is still rolled back."""
+    return await _steer(target, service, "hold", **_seen(if_rollout))
 
 
 @rollout.command()
@@ -429,7 +474,8 @@ async def admit(target: Target, /, service: str, version: str) -> None:
 
 @rollout.command()
 @click.argument("service")
+@_if_rollout
 @client_command
-async def approve(target: Target, /, service: str) -> int:
+async def approve(target: Target, /, service: str, if_rollout: int | None) -> int:
     """Approve another person's rollout, if the rules or the item that it changes need approval."""
-    return await _steer(target, service, "approve")
+    return await _steer(target, service, "approve", **_seen(if_rollout))

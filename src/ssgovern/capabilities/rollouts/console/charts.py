@@ -35,16 +35,21 @@ async def charts_of(site: Site, rollout: Rollout, language: Language) -> list[Li
 def _drawn(
     rollout: Rollout, window: TimeWindow, calls: CallSeriesList, language: Language
 ) -> list[LineChart]:
-    before = rollout.baseline.before if rollout.baseline else None
+    # The judge's baseline may be measured at the callers, so this one comes from the lines' source.
+    started_ms = rollout.setup.started_ms - calls.step_ms
+    before = [
+        e for each in calls.series for e in each.points if e.calls and e.time_ms <= started_ms
+    ]
 
-    def lines(value: Callable[[CallPoint], float], usual: float) -> dict[str, Points]:
+    def lines(value: Callable[[CallPoint], float]) -> dict[str, Points]:
         named: dict[str, Points] = {
             each.name or rollout.service: [(e.time_ms, value(e)) for e in each.points if e.calls]
             for each in sorted(calls.series, key=lambda each: each.name == rollout.plan.to)
             if rollout.plan.config
             or each.name in (rollout.plan.to, *rollout.fleet.old_versions[-4:])
         }
-        if before and before.calls:
+        if before:
+            usual = sum(value(each) * each.calls for each in before) / sum(e.calls for e in before)
             times = sorted({point.time_ms for each in calls.series for point in each.points})
             named[Text("baseline", "基线").of(language)] = [(each, usual) for each in times]
         return named
@@ -55,10 +60,7 @@ def _drawn(
         for e in moves
     ]
     axis = TimeAxis(window, calls.step_ms, marks)
-    errors = lines(
-        lambda e: e.errors / e.calls, before.failed / (before.calls or 1) if before else 0
-    )
-    latency = lines(lambda e: e.p95_ms, before.p95_ms if before else 0)
+    errors, latency = lines(lambda e: e.errors / e.calls), lines(lambda e: e.p95_ms)
     return [
         axis.chart("errors", formats.SHARES, errors),
         axis.chart("latency", formats.DURATIONS, latency),

@@ -273,14 +273,15 @@ async def _start_of_item(site: Site, call: ConsoleCall, key: ServiceKey, item: s
 async def _steer(site: Site, call: ConsoleCall) -> Response:
     command = call.names["do"]
     # A page that is a moment old must not promote the next step, but must be able to abort.
-    step = number_of(call, "step") if command == "promote" else None
-    fields = {"command": command, "number": number_of(call, "n"), "step": step}
+    fields: dict[str, object] = {"command": command, "number": number_of(call, "n")}
+    if command in ("promote", "resume"):
+        fields |= {"step": number_of(call, "step"), "stopped": command == "resume"}
     asked = bodies.parsed(bodies.RolloutCommandAsk, fields)
     return _told(call, await operations_for(site, call.scope).command(key_of(call), asked))
 
 
 async def _admit(site: Site, call: ConsoleCall) -> Response:
-    version = (await form_of(call, 1)).get("version", [""])[0]
+    version = call.query.get("version", "")
     asked = bodies.parsed(bodies.RolloutCommandAsk, {"command": "admit", "version": version})
     rollout = await operations_for(site, call.scope).command(key_of(call), asked)
     call.queries.forget(("rollout", rollout.key))

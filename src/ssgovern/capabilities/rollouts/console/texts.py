@@ -25,6 +25,23 @@ TEXTS = {
     "rollouts_calls": Text("Calls", "调用"),
     "rollouts_failed": Text("Failed", "失败"),
     "rollouts_slow": Text("Slow", "慢调用"),
+    "rollouts_of_step": Text(
+        "The present comparison, which starts again at 100% and after a withdrawal. A call is"
+        " slow if it takes much longer than the old version's calls on all routes.",
+        "当前的比较，到达 100% 或撤回流量后重新计数。慢调用指耗时远超旧版本全部路由的调用。",
+    ),
+    "rollouts_of_routes": Text(
+        "Each route over all steps, so these counts cover a longer time. Here a call is slow if"
+        " it takes much longer than the old version's calls on that route.",
+        "各路由在所有步骤中的累计，因此覆盖的时间更长。"
+        "这里的慢调用指耗时远超旧版本同一路由的调用。",
+    ),
+    "rollouts_charts_text": Text(
+        "The baseline is the same measurement before the rollout. The service measures these"
+        " lines if it can, so they may lie below the table's times, which callers measure.",
+        "基线是发布之前的同一测量值。这些曲线尽量取自服务自身，"
+        "因此可能低于表格中由调用方测得的耗时。",
+    ),
     "rollouts_approve": Text("Approve", "批准"),
     "rollouts_approve_ask": Text("Approve all steps of {title}?", "批准{title}的全部步骤？"),
     "rollouts_promote": Text("Promote", "推进"),
@@ -131,6 +148,7 @@ TEXTS = {
     "done_rollouts_start": Text("Start a rollout of {service}", "开始 {service} 的灰度发布"),
     "done_rollouts_approve": Text("Approve the rollout of {service}", "批准 {service} 的灰度发布"),
     "done_rollouts_promote": Text("Promote the rollout of {service}", "推进 {service} 的灰度发布"),
+    "done_rollouts_resume": Text("Resume the rollout of {service}", "继续 {service} 的灰度发布"),
     "done_rollouts_hold": Text("Put the rollout of {service} on hold", "暂停 {service} 的灰度发布"),
     "done_rollouts_abort": Text("Roll back the rollout of {service}", "回滚 {service} 的灰度发布"),
     "done_rollouts_admit": Text(

@@ -43,7 +43,7 @@ from ssgovern.capabilities.rollouts.states.transitions import (
 from ssgovern.capabilities.rollouts.waits import NO_WAIT, URGENT, Wait, WaitKind
 from ssgovern.errors import NotFoundError, RevisionConflictError
 
-Command = Literal["approve", "promote", "promote-all", "hold", "abort"]
+Command = Literal["approve", "promote", "promote-all", "hold", "resume", "abort"]
 _NOTHING_MS = 60_000
 """A worker's step is stalled after this long if there is nothing to judge by."""
 
@@ -156,17 +156,24 @@ def obey(rollout: Rollout, command: Command, by: str, now_ms: int) -> None:
         if not rollout.is_on_hold:
             rollout.phase = rollout.running._replace(is_on_hold=True)
             note(rollout, now_ms, "hold", by=by)
-    elif command == "promote" and rollout.is_on_hold:
-        rollout.phase, rollout.since_ms = rollout.running._replace(is_on_hold=False), now_ms
-        note(rollout, now_ms, "resumed", by=by)
-    elif command == "promote" and (rollout.awaits_recovery or rollout.awaits_callers):
-        evidence.accept_harm(rollout)
-        retry(rollout, now_ms, "resumed", by)
-    elif command == "promote" and rollout.awaits_alarm:
-        rollout.accepted_episode = rollout.evidence.critical[-1].episode
-        enter(rollout, Transition.ACCEPT_ALARM, now_ms, "resumed", by=by)
+    elif command == "resume" and not rollout.can_resume:
+        raise RevisionConflictError(f"rollout {rollout.number} is not on hold: it goes on already")
+    elif command in ("promote", "resume") and rollout.can_resume:
+        _resume(rollout, now_ms, by)
     else:
         _promote(rollout, now_ms, by, to_the_end=command == "promote-all")
+
+
+def _resume(rollout: Rollout, now_ms: int, by: str) -> None:
+    if rollout.is_on_hold:
+        rollout.phase, rollout.since_ms = rollout.running._replace(is_on_hold=False), now_ms
+        note(rollout, now_ms, "resumed", by=by)
+    elif rollout.awaits_recovery or rollout.awaits_callers:
+        evidence.accept_harm(rollout)
+        retry(rollout, now_ms, "resumed", by)
+    else:
+        rollout.accepted_episode = rollout.evidence.critical[-1].episode
+        enter(rollout, Transition.ACCEPT_ALARM, now_ms, "resumed", by=by)
 
 
 def admit(rollout: Rollout, version: str) -> None:

@@ -31,7 +31,9 @@ def act_on(rollout: Rollout, verdict: Verdict, now_ms: int) -> None:
     """Withdraw or roll back the new version, and record the verdict's reasons in the event."""
     if verdict.kind == "strike":
         rollout.strikes += 1
-    if verdict.kind == "proof" or rollout.strikes >= _STRIKES_MAX:
+    # A rollout on hold makes no second try, so its first strike decides.
+    is_final = verdict.kind == "strike" and rollout.is_on_hold and not rollout.is_alone
+    if verdict.kind == "proof" or is_final or rollout.strikes >= _STRIKES_MAX:
         decide(rollout, Transition.ROLL_BACK, now_ms, verdict.cause, verdict.detail)
     elif rollout.is_alone:
         # Nothing can be withdrawn. A second look still tells a hiccup from a fault.
