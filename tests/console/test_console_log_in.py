@@ -68,10 +68,10 @@ class Guarded:
             self.registry.configuration.publish("orders.yaml", content)
         self.administer("users", "add", "rita", "--role", "reader", "--password-stdin")
 
-    def administer(self, *arguments: str) -> None:
+    def administer(self, *arguments: str) -> str:
         """Change access as the admin; new users get the reader's password."""
         shown = ("-s", self.node.address, "--token", self.token)
-        command(*arguments, *shown, said=f"{READER}\n")
+        return command(*arguments, *shown, said=f"{READER}\n")
 
     def stop(self) -> None:
         self.registry.close()
@@ -397,6 +397,10 @@ def test_a_service_gets_its_least_rights(
     send(page)
     token = shown_once(page)
     page.get_by_role("button", name="Grant access").click()
+    expect(page.get_by_label("Services that it calls")).to_have_value("payments")
+    expect(page.get_by_label("sentinel")).to_be_checked()
+    expect(page.locator("#grant-days")).to_have_value("90")
+    page.get_by_label("Services that it calls").fill("")
     expect(page.locator("#grant-lines")).to_contain_text("- default default/payments read")
     send(page)
     expect(page.locator("#sheet [data-fault~=replace]")).to_contain_text("has other grants")
@@ -417,6 +421,9 @@ def test_a_token_is_made_used_and_revoked(guarded: Guarded, page: Page, shot: Sh
     page.get_by_role("button", name="New role").click()
     page.locator("#sheet input[name=name]").fill("orders-only")
     page.locator("#sheet input[name='service.0']").fill("default/orders")
+    send(page)
+    expect(page.locator("#sheet [data-fault~=grants]")).to_contain_text("Enter * for all")
+    page.locator("#sheet input[name='namespace.0']").fill("*")
     send(page)
     expect(row_of(page, "roles", "orders-only")).to_contain_text("* / default/orders")
     page.get_by_role("button", name="New token").click()

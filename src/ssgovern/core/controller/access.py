@@ -374,7 +374,7 @@ def _has_admin(state: AccessState) -> bool:
 
 
 def _set_user(state: AccessState, wanted: SetUser, built_in: BuiltIn) -> AccessDecision:
-    _check_name("user", wanted.name)
+    check_access_name("user", wanted.name)
     before = state.users.get(wanted.name)
     # Each password hash has a random salt, so an equal hash means that this command is a retry.
     is_retry = before is not None and before.password_hash == (wanted.password_hash or None)
@@ -498,7 +498,7 @@ def _remove_user(state: AccessState, name: str) -> AccessDecision:
 
 
 def _add_token(state: AccessState, token: Token, now_ms: int, built_in: BuiltIn) -> AccessDecision:
-    _check_name("token id", token.id)
+    check_access_name("token id", token.id)
     if "_" in token.id:
         raise InvalidArgumentError("a token id must not contain '_'", field="id")
     if len(token.hash) != TOKEN_HASH_BYTES:
@@ -570,7 +570,7 @@ def _revoke_token(state: AccessState, id_: str) -> AccessDecision:
 
 
 def _set_role(state: AccessState, role: Role, built_in: BuiltIn) -> AccessDecision:
-    _check_name("role", role.name)
+    check_access_name("role", role.name)
     _check_not_built_in(role.name, built_in)
     _check_room("roles", state.roles, role.name, limits.ACCESS_ROLES_MAX)
     if not 1 <= len(role.grants) <= limits.ACCESS_GRANTS_MAX:
@@ -632,7 +632,8 @@ def _remove_role(state: AccessState, name: str, now_ms: int, built_in: BuiltIn) 
 # --- rules ----------------------------------------------------------------------------------
 
 
-def _check_name(what: str, name: str) -> None:
+def check_access_name(what: str, name: str) -> None:
+    """Raise InvalidArgumentError unless a user, token or role may have this name."""
     check_text(what, name, limits.ACCESS_NAME_BYTES_MAX)
     if not name or not all(char.isalnum() or char in "-_.@" for char in name):
         raise InvalidArgumentError(

@@ -62,6 +62,32 @@ def least_role(needs: ServiceNeeds, more: Iterable[Grant] = ()) -> Role:
     return Role(_role_name(needs.key), tuple(grants))
 
 
+def needs_of(key: ServiceKey, role: Role) -> ServiceNeeds:
+    """Return needs that a stored role covers. Grants that no need explains are left out."""
+    granted = {each.service: {*each.actions} for each in role.grants}
+
+    def packages(side: str) -> list[str]:
+        found = (re.fullmatch(rf"[^/]+/{side}:(.+)\.\*", pattern) for pattern in granted)
+        return [each[1] for each in found if each and "register" in granted[each[0]]]
+
+    def is_covered(needs: ServiceNeeds) -> bool:
+        return all({*it.split(",")} <= granted.get(name, set()) for name, it in _rights(needs))
+
+    def rest(needs: ServiceNeeds, action: str) -> list[str]:
+        explained = dict(_rights(needs))
+        names = (name for name, it in granted.items() if action in it and name not in explained)
+        return [name.removeprefix(f"{key.group}/") for name in names]
+
+    needs = ServiceNeeds(key, provides=packages("providers"), consumes=packages("consumers"))
+    idle = {"secrets"} - {"secrets" for it in granted.values() if "config-read-secret" in it}
+    if not (needs.provides or needs.consumes):
+        idle |= {"dubbo", "dubbo-zookeeper"}
+    uses = [it for it in USES if it not in idle and is_covered(needs._replace(uses=[it]))]
+    needs = needs._replace(uses=uses)
+    needs = needs._replace(calls=rest(needs, "read"))
+    return needs._replace(reads=rest(needs, _READ))
+
+
 def grant_lines(role: Role, before: Role | None) -> list[str]:
     """Spell a role's grants as `--grant` does; `+` and `-` mark the changes to an existing role."""
     new, old = (

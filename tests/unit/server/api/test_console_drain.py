@@ -15,6 +15,7 @@ from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
 
 OURS = {"x-ss-govern-console": "1"}
+LAST = "?accept=last-instance"
 ORDERS = "/do/services/default/default/orders"
 
 
@@ -33,7 +34,9 @@ def test_disabling_warns_of_callers_on_other_ports(tmp_path: Path) -> None:
             assert (await console.post(f"{ORDERS}/a/drain")).json() == {"told": "a is drained"}
             await served.http["eureka"].get("/eureka/apps")
             for path, ids in (("b/disable", []), ("disable", ["c", "d"])):
-                told = (await console.post(f"{ORDERS}/{path}", data={"id": ids})).json()["told"]
+                told = (await console.post(f"{ORDERS}/{path}{LAST}", data={"id": ids})).json()[
+                    "told"
+                ]
                 assert told.count("; callers that use the port for eureka cannot") == 1
 
     with_protocols(tmp_path, "eureka", body, {"http.port": str(port)})
@@ -73,7 +76,7 @@ def _drain(site: Site) -> str:
     async def drain() -> httpx.Response:
         transport = httpx.ASGITransport(HttpApp(site, (), Console(site, lambda: 1_000)))
         async with httpx.AsyncClient(transport=transport, base_url="http://127.0.0.1") as console:
-            path = "/do/services/prod/default/orders/drain"
+            path = "/do/services/prod/default/orders/drain" + LAST
             return await console.post(path, data={"id": "a"}, headers=OURS)
 
     return str(in_loop(drain).json()["told"])

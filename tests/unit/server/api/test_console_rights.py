@@ -105,7 +105,7 @@ def test_a_token_needs_a_time_and_a_right() -> None:
 
 
 def test_a_role_is_made_of_the_lines_that_allow_something() -> None:
-    """The role form ignores rows without an action and treats an empty pattern as a wildcard."""
+    """The role form ignores rows without an action and rejects an empty pattern."""
     form = {
         "name": ["team"],
         "namespace.0": ["prod"],
@@ -114,7 +114,9 @@ def test_a_role_is_made_of_the_lines_that_allow_something() -> None:
         "namespace.1": ["dev"],
         "actions.2": ["read"],
     }
-    _, asked = ask("roles", "add", form)
+    with pytest.raises(InvalidArgumentError, match="needs a namespace and a service"):
+        ask("roles", "add", form)
+    _, asked = ask("roles", "add", form | {"namespace.2": ["*"], "service.2": ["*"]})
     grants = [("prod", "shop-*", ("read", "register")), ("*", "*", ("read",))]
     assert asked.asked == [("set_role", ("team", grants), {})]
 

@@ -464,7 +464,7 @@ def test_changes_and_denials_are_audited(site: Guarded) -> None:
         ("token operator", "patch", "invalid_argument"),
         ("token reader", "patch", "permission_denied"),
         ("anybody", "get", "unauthenticated"),
-        ("anybody", "post", "unauthenticated"),
+        ("anybody", "log in", "unauthenticated"),
     ]
     said = page.SerializeToString()
     assert SECRET.encode() not in said

@@ -25,12 +25,6 @@ SCRIPT_TEXTS = {
         "此后已有新版本发布：请检查差异。",
     ),
     "draft_discard": Text("Discard it", "丢弃"),
-    "login_ended": Text(
-        "Your log-in has ended. Your edit stays here: log in, then come back to this tab.",
-        "登录已过期。你的编辑仍在此处：请重新登录，再回到此标签页。",
-    ),
-    "login_again": Text("Log in in a new tab", "在新标签页登录"),
-    "login_renewed": Text("You are logged in again, and can go on.", "已重新登录，可以继续。"),
     "editor.scroller.aria-roledescription": Text("editor", "编辑器"),
     "editor.scroller.aria-label": Text(
         "Content: Enter begins editing, Escape ends it", "内容：按 Enter 开始编辑，按 Esc 结束"

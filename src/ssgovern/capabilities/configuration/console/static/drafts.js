@@ -1,10 +1,9 @@
 // Keeps the edit in the form of a text area with data-editor: as a draft in the browser's storage until it is
-// published or cancelled, and on the page when the log-in ends. A secret's text is never stored.
+// published or cancelled. A secret's text is never stored.
 (() => {
   "use strict";
   const PREFIX = "ssgovern-draft:",
-    KEPT_MS = 7 * 86400000,
-    POLL_MS = 2000;
+    KEPT_MS = 7 * 86400000;
   const meta = document.querySelector("meta[name=editor-words]"),
     words = JSON.parse(meta.content);
   const area = document.querySelector("textarea[data-editor]");
@@ -14,6 +13,8 @@
   // The version that the edit began with is a parameter of the action, or a field.
   const version = target.searchParams.get("version") ?? form.elements.version?.value;
   target.searchParams.delete("version");
+  // The edit of a proposal's text has a draft of its own.
+  if (form.elements.continued) target.searchParams.set("proposal", form.elements.continued.value);
   const key = `${PREFIX}${meta.dataset.user} ${target.pathname}${target.search}`;
   const fields = [...form.elements].filter((el) => el.name && el.type !== "checkbox");
   const valuesNow = () => Object.fromEntries(fields.map((el) => [el.name, el.value]));
@@ -119,36 +120,5 @@
     document.getElementById("draft")?.remove();
     document.getElementById("check").focus();
     form.requestSubmit();
-  });
-
-  // --- an ended log-in: the user logs in in another tab, and this page takes the new CSRF token
-  let poll = 0;
-  async function renew() {
-    const answer = await fetch("/config/new", {
-      headers: { accept: "text/html" },
-      redirect: "manual",
-    }).catch(() => null);
-    if (!answer || answer.type === "opaqueredirect" || answer.status === 401) return;
-    const headers = /<body hx-headers='([^']+)'/.exec(await answer.text())?.[1];
-    if (!headers || headers === document.body.getAttribute("hx-headers")) return;
-    document.body.setAttribute("hx-headers", headers);
-    clearInterval(poll);
-    poll = 0;
-    notice("login-ended", words.login_renewed);
-  }
-  document.addEventListener("htmx:responseError", (e) => {
-    const { status } = e.detail.xhr;
-    if (status === 403) renew();
-    if (status !== 401 || poll) return;
-    const link = Object.assign(document.createElement("a"), {
-      className: "button",
-      href: "/login",
-      target: "_blank",
-      textContent: words.login_again,
-    });
-    notice("login-ended", words.login_ended, link).classList.add("critical");
-    poll = setInterval(() => {
-      if (!document.hidden) renew();
-    }, POLL_MS);
   });
 })();

@@ -38,8 +38,9 @@
     // Ace takes minutes and gigabytes for a text that the node would reject anyway.
     function refuseTooMuch(e) {
       const text = (e.clipboardData ?? e.dataTransfer)?.getData("text/plain") ?? "";
-      const kept = area.value.length - (e.type === "paste" ? editor.getSelectedText().length : 0);
-      if (area.maxLength < 0 || kept + text.length <= 2 * area.maxLength) return;
+      const replaced = e.type === "paste" ? editor.getSelectedText() : "";
+      const sizeBytes = new Blob([area.value, text]).size - new Blob([replaced]).size;
+      if (area.maxLength < 0 || sizeBytes <= area.maxLength) return;
       e.preventDefault();
       e.stopPropagation();
       const detail = words.editor_too_long.replace("{size}", Math.round(area.maxLength / 1024));

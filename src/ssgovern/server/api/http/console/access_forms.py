@@ -13,13 +13,21 @@ from difflib import get_close_matches
 from typing import NamedTuple
 
 from ssgovern import limits
-from ssgovern.core.controller.access import ADMIN, EMPTY_ACCESS, AccessState, Grant, Role
+from ssgovern.core.controller.access import (
+    ADMIN,
+    EMPTY_ACCESS,
+    AccessState,
+    Grant,
+    Role,
+    check_access_name,
+)
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model.namespaces import may_be_mistaken
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.http.console.calls import typed_group
 from ssgovern.server.api.http.console.namespace_labels import namespace_label
+from ssgovern.server.api.http.console.preconditions import check_seen, fingerprint
 from ssgovern.server.api.http.console.presets import PRESETS, role_of
 from ssgovern.server.api.http.console.rendering import Renderer, clock
 from ssgovern.server.service import access_audit as guards
@@ -31,7 +39,7 @@ from ssgovern.wire.pb import native_pb2
 Form = Mapping[str, Sequence[str]]
 """Submitted values by field name. A field may have several values."""
 
-FIELDS_MAX = 8 + limits.ACCESS_GRANTS_MAX * 6
+FIELDS_MAX = 10 + limits.ACCESS_GRANTS_MAX * 6
 LIFETIMES_DAYS = (7, 30, 90, 365, 0)
 """The token lifetimes on offer; 0 means no expiry."""
 _DAY_MS = 86_400_000
@@ -76,6 +84,16 @@ class FormValues(NamedTuple):
     grants: tuple[Grant, ...]
     is_first: bool
     """Whether access control has not been set up yet."""
+    seen: str
+
+
+class RightsChange(NamedTuple):
+    """A user's actions on one pattern of services, before and after a form is saved."""
+
+    namespace: str
+    service: str
+    before: list[str]
+    after: list[str]
 
 
 def sheet_of(state: AccessState, kind: str, name: str, action: str) -> FormValues:
@@ -92,12 +110,34 @@ def sheet_of(state: AccessState, kind: str, name: str, action: str) -> FormValue
         kind,
         name,
         action,
-        role_names(state),
+        sorted(role_names(state), key=lambda each: user is None or each not in user.roles),
         user.roles if user is not None else () if state else (ADMIN,),
         sorted(each.name for each in state.users.values() if not each.disabled),
         role.grants if role is not None and kind == "roles" else (Grant("", "", ("read",)),),
         not state,
+        _seen(state, kind, name),
     )
+
+
+def _seen(state: AccessState, kind: str, name: str) -> str:
+    if kind == "users" and (user := state.users.get(name)):
+        return fingerprint(user.roles, user.login_stamp)
+    return fingerprint(state.roles.get(name) if kind == "roles" else None)
+
+
+def rights_changes(wanted: AccessForm, state: AccessState) -> list[RightsChange]:
+    """Return all rights that a user has now, or would have after the form of its roles."""
+    user, presets = state.users.get(wanted.name), {it.name: it for it in _preset_roles(wanted)}
+    actions: dict[tuple[str, str], tuple[set[str], set[str]]] = {}
+    for side, names in enumerate((user.roles if user else (), _roles(wanted))):
+        for role in filter(None, (role_named(state, it) or presets.get(it) for it in names)):
+            for grant in role.grants:
+                place = grant.namespace, grant.service
+                actions.setdefault(place, (set(), set()))[side].update(grant.actions)
+    return [
+        RightsChange(*place, sorted(before), sorted(after))
+        for place, (before, after) in sorted(actions.items())
+    ]
 
 
 class AccessFor(AccessAdministration):
@@ -139,7 +179,10 @@ async def change(
     """Apply a change. Validation errors name the offending field."""
     _check_not_oneself(wanted, renderer)
     kind, name, action, form, _ = wanted
+    check_seen(renderer, wanted.value("seen"), _seen(state, kind, name))
     roles = _roles(wanted)
+    if action == "add" and kind != "tokens":
+        _check_new(wanted, renderer, state)
     if kind == "users" and action in ("add", "roles") and wanted.value("preset") in PRESETS:
         await _make_roles(wanted, administration, renderer, state)
     match kind, action:
@@ -165,6 +208,8 @@ async def change(
         case "roles", "add" | "set":
             name = name or wanted.value("name")
             grants = _grants(wanted)
+            if not all(each.namespace and each.service for each in grants):
+                raise InvalidArgumentError(renderer.say("grant_incomplete"), field="grants")
             await administration.set_role(
                 name, [(each.namespace, each.service, each.actions) for each in grants]
             )
@@ -175,11 +220,26 @@ async def change(
     return FormResult(renderer.say(f"did_{kind[:-1]}_{action}", name=name))
 
 
+def _check_new(wanted: AccessForm, renderer: Renderer, state: AccessState) -> None:
+    """Reject a new user or role before anything is stored, such as the roles of a preset."""
+    name, is_user = wanted.value("name"), wanted.kind == "users"
+    check_access_name("user" if is_user else "role", name)
+    if name in (state.users if is_user else state.roles):
+        raise InvalidArgumentError(renderer.say("name_taken", name=name), field="name")
+    if password := next(iter(wanted.form.get("password", ())), ""):
+        check_password(password)
+    if wanted.value("is_first") and ADMIN not in _roles(wanted):
+        raise InvalidArgumentError(renderer.say("first_user_admin"), field="roles")
+
+
 def _roles(wanted: AccessForm) -> list[str]:
-    of_preset = [each.name for each in _preset_roles(wanted)]
+    presets = _preset_roles(wanted)
+    of_preset = [each.name for each in presets]
+    # A user has one job in a namespace, so the new one replaces the others.
+    replaced = {role_of(job, it.grants[0].namespace).name for it in presets for job in PRESETS}
     # With a preset, the form for a new user hides its ticks, so they must give nothing.
     ticked = () if of_preset and wanted.action == "add" else wanted.form.get("roles", ())
-    return list(dict.fromkeys([*ticked, *of_preset]))
+    return list(dict.fromkeys([*(it for it in ticked if it not in replaced), *of_preset]))
 
 
 def _preset_roles(wanted: AccessForm) -> list[Role]:
@@ -288,11 +348,11 @@ def _check_not_oneself(wanted: AccessForm, renderer: Renderer) -> None:
 
 
 def _grants(wanted: AccessForm) -> list[Grant]:
-    """Return a grant for each form row that has an action; an empty pattern matches all."""
+    """Return a grant for each form row that has an action."""
     found = []
     for at in range(limits.ACCESS_GRANTS_MAX):
         actions = wanted.form.get(f"actions.{at}", ())
         if actions:
             namespace, service = wanted.value(f"namespace.{at}"), wanted.value(f"service.{at}")
-            found.append(Grant(namespace or "*", service or "*", tuple(actions)))
+            found.append(Grant(namespace, service, tuple(actions)))
     return found

@@ -12,22 +12,23 @@ from typing import NamedTuple
 from starlette.responses import Response
 
 from ssgovern import limits
-from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.errors import InvalidArgumentError, RevisionConflictError, SsGovernError
 from ssgovern.model import SHARDS, LogPosition
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.subscribers import Delivery
 from ssgovern.sdk.client.registering.registrar import InstanceRef
+from ssgovern.sdk.configuration.hazards import LAST_INSTANCE, codes_in, refuse_unless_accepted
 from ssgovern.server.api.http.console.calls import ConsoleCall, key_of, number_of
 from ssgovern.server.api.http.console.metadata_form import change_between
 from ssgovern.server.api.http.console.rendering import part, service_url
 from ssgovern.server.api.http.console.site import Site, action_response
 from ssgovern.server.api.http.endpoints.cluster import decide
 from ssgovern.server.api.http.endpoints.draining import drain_via_cluster_client
-from ssgovern.server.api.http.endpoints.writes import change
+from ssgovern.server.api.http.endpoints.writes import change, changing
 from ssgovern.server.api.http.problems import RefusedError
 from ssgovern.server.api.http.request import actor_of, caller_of, give_time
 from ssgovern.server.service.guards import Guard
-from ssgovern.server.service.node_guards import DRAIN, UPDATE
+from ssgovern.server.service.node_guards import DEREGISTER, DRAIN, UPDATE
 from ssgovern.wire.pb import native_pb2
 
 _DOUBT_CAUSES = ("restarted", "node_lost", "moving", "full", "overloaded")
@@ -52,7 +53,12 @@ async def on_instance(
     site: Site, call: ConsoleCall, id_: str, form: Mapping[str, str]
 ) -> ActionReport:
     """Act on an instance and describe the result."""
-    [report] = await _with_delivery(site, call, [await _act(site, call, id_, form)])
+    await _check_not_last(site, call, [id_], form.get("weight", ""))
+    try:
+        report = await _act(site, call, id_, form)
+    except RevisionConflictError as error:
+        raise RevisionConflictError(call.renderer.say("changed_meanwhile")) from error
+    [report] = await _with_delivery(site, call, [report])
     return report
 
 
@@ -66,31 +72,59 @@ async def on_instances(site: Site, call: ConsoleCall, ids: Sequence[str]) -> lis
             error = failed.error if isinstance(failed, RefusedError) else failed
             return ActionReport(f"{id_}: {call.renderer.fault(error)}", is_complete=False)
 
+    await _check_not_last(site, call, ids)
     async with TaskGroup() as tasks:
         acting = [tasks.create_task(act(id_)) for id_ in dict.fromkeys(ids)]
     return await _with_delivery(site, call, [each.result() for each in acting])
 
 
+async def _check_not_last(
+    site: Site, call: ConsoleCall, ids: Sequence[str], weight: str = ""
+) -> None:
+    """Refuse to take a service's last instances out of traffic, unless the user accepts that."""
+    key, action = key_of(call), call.names["action"]
+    is_zero = action == "weight" and _weight_of(weight) == 0
+    if not (is_zero or action in ("disable", "drain", "deregister")):
+        return
+    if not site.allows(call, "write", key):
+        return  # The action's guard refuses the user, who must not learn about other instances.
+    registry = await site.backend.cluster_client.registry(key.namespace)
+    instances = await registry.get(key.service, group=key.group)
+    serving = {each.id for each in instances if each.available and each.weight}
+    if serving and serving <= {*ids}:
+        message = call.renderer.say("none_left", service=key.service)
+        refuse_unless_accepted(LAST_INSTANCE, message, codes_in(call.query.get("accept", "")))
+
+
+def _weight_of(text: str) -> float:
+    try:
+        return float(text)
+    except ValueError:
+        raise InvalidArgumentError(
+            f"weight {text[:50]!r} is not a number", field="weight"
+        ) from None
+
+
 async def _act(site: Site, call: ConsoleCall, id_: str, form: Mapping[str, str]) -> ActionReport:
     cluster_client, say = site.backend.cluster_client, call.renderer.say
-    target, action = InstanceRef(key_of(call), id_), call.names["action"]
+    seen, action = call.query.get("revision", "")[:18], call.names["action"]
+    target = InstanceRef(key_of(call), id_, revision=int(seen) if seen.isdecimal() else 0)
     actor = actor_of(site.access, call.scope, f"/do{service_url(target.key)}/{part(id_)}/{action}")
     wanted = native_pb2.InstanceChange()
     match action:
         case "weight":
-            value = form.get("weight", "")
-            try:
-                wanted.weight = float(value)
-            except ValueError:
-                raise InvalidArgumentError(
-                    f"weight {value[:50]!r} is not a number", field="weight"
-                ) from None
+            wanted.weight = _weight_of(form.get("weight", ""))
         case "metadata":
             wanted = change_between(call.renderer, form.get("shown", ""), form.get("metadata", ""))
         case "reset":
             wanted.reset = True
         case "enable" | "disable":
             wanted.out_of_service = action == "disable"
+        case "deregister":
+            with changing(cluster_client, DEREGISTER, actor, target) as registrar:
+                removed = await registrar.deregister(target)
+            position = LogPosition(removed.epoch, removed.revision)
+            return ActionReport(say("did_deregister", id=id_), position=position)
         case "drain":
             delivery, _ = await drain_via_cluster_client(
                 cluster_client,
@@ -138,7 +172,12 @@ def _doubts(call: ConsoleCall, delivery: Delivery) -> str:
         doubts.append(say("delivery_unknown"))
     if ports := "/".join(delivery.unconfirmed_ports):
         drain = "paused" if delivery.complete else "calling"
-        kinds = {"drain": drain, "disable": "calling", "metadata": "refreshing"}
+        kinds = {
+            "drain": drain,
+            "disable": "calling",
+            "deregister": "calling",
+            "metadata": "refreshing",
+        }
         kind = kinds.get(call.names["action"], "ignoring")
         doubts.append(say(f"delivery_ports_{kind}", ports=ports))
     return "; ".join(doubts)

@@ -20,6 +20,13 @@ from ssgovern.wire.pb import native_pb2
 
 _SERVICE = "/{namespace}/{group}/{service}"
 _INSTANCES = "/api/v1/namespaces/{namespace}/services/{group}/{service}/instances"
+_SWITCHES = {
+    ("instance.update", "enabled", "yes"): ("instance", "enable"),
+    ("instance.update", "enabled", "no"): ("instance", "disable"),
+    ("access.set_user", "disabled", "false"): ("users", "enable"),
+    ("access.set_user", "disabled", "true"): ("users", "disable"),
+}
+"""The phrases of changes to only one field, by operation, field and new value."""
 _ROUTES: Routes[str] = Routes()
 for _method, _path, _word in (
     ("post", f"/do/services{_SERVICE}/{{action}}", "instances_{action}"),
@@ -59,6 +66,12 @@ def _readings(entry: native_pb2.AuditEntry) -> Iterator[tuple[str, dict[str, str
     if entry.operation:
         operation, subject = meaning_of(entry)
         area, _, verb = operation.partition(".")
+        if operation == "access.log_in" and subject and entry.outcome != "ok":
+            yield "log_in_as", {"name": subject}
+        if len(entry.changes) == 1 and (
+            switched := _SWITCHES.get((operation, entry.changes[0].name, entry.changes[0].after))
+        ):
+            yield _phrase(*switched, subject)
         yield _phrase(area, verb, subject)
         if area == "access":
             yield verb, {"name": entry.subject}

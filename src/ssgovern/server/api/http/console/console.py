@@ -199,6 +199,7 @@ class Console:
         for path in ("/{kind}/{action}", "/{kind}/{name}/{action}"):
             site.on("GET", f"/access{path}", self._access_form)
             site.on("POST", f"/do/access{path}", self._change_access)
+        site.on("POST", "/review/access/users/{name}/roles", self._review_roles)
         site.on("GET", "/me/password", self._password_form)
         site.on("POST", "/do/me/password", self._change_password)
 
@@ -480,9 +481,15 @@ class Console:
         self._check_everywhere(call, "admin")
         wanted, after = event_views.EventSelection.of(call.query), call.query.get("after", "")
         before_ms = max(wanted.only.before_ms, 0)
-        found = await call.queries.audit(
-            wanted.q.strip(), after, before_ms, bookkeeping=wanted.bookkeeping, about=wanted.about
+        search = partial(
+            call.queries.audit, after=after, before_ms=before_ms, bookkeeping=wanted.bookkeeping
         )
+        who, service = wanted.q.strip(), wanted.about.service
+        found = await search(who, about=wanted.about)
+        if (who or service) and not isinstance(found, SsGovernError) and not found.entries:
+            # No name is the whole text, so look for it as a part of names.
+            about = wanted.about._replace(service=service and f"*{service}*")
+            found = await search(who and f"*{who}*", about=about)
         names = views.node_names(self._summary)
         view = client_views.audit(call.renderer, found, names, wanted, after)
         listed = [*await self._site.namespaces.listed(call), wanted.about.namespace]
@@ -591,6 +598,15 @@ class Console:
             namespaces=await self._site.namespaces.listed(call),
         )
         return html(page)
+
+    async def _review_roles(self, call: ConsoleCall) -> Response:
+        self._check_everywhere(call, "admin")
+        form = await form_of(call, access_forms.FIELDS_MAX)
+        wanted = access_forms.AccessForm("users", call.names["name"], "roles", form, "")
+        id_of = partial(self._site.namespaces.typed, call, field="namespace")
+        wanted = await access_forms.with_ids(wanted, id_of)
+        changes = access_forms.rights_changes(wanted, self._access_state())
+        return html(call.renderer.piece("rights_changes", changes))
 
     async def _change_access(self, call: ConsoleCall) -> Response:
         names, actor = call.names, self._site.actor(call)

@@ -64,6 +64,13 @@ _INPUT_CHARS_MAX = 1_000
 _DEPTH_MAX = 5
 
 
+_OWN_PROPOSAL = (
+    "this change would discard your pending proposal {proposal}: have that approved first, withdraw"
+    " it, or make both changes in the document"
+)
+"""The node's own message is written for the command."""
+
+
 def fault(language: Language, error: SsGovernError) -> str:
     """Return an error's message, translated if possible."""
     for text in IN_CHINESE.get(error.code, ()) if language == "zh" else ():
@@ -71,6 +78,8 @@ def fault(language: Language, error: SsGovernError) -> str:
             return text.format_map(error.fields)
         except KeyError:
             continue
+    if error.code == ErrorCode.REVISION_CONFLICT and {"proposal", "command"} <= error.fields.keys():
+        return _OWN_PROPOSAL.format_map(error.fields)
     is_input = error.code == ErrorCode.INVALID_ARGUMENT and len(error.message) <= _INPUT_CHARS_MAX
     return (
         InputProblem.translate(error.message, language, _DEPTH_MAX) if is_input else error.message

@@ -11,8 +11,10 @@ from starlette.responses import Response
 from ssgovern.core.controller import service_roles
 from ssgovern.core.controller.access import ADMIN, Role
 from ssgovern.errors import InvalidArgumentError
+from ssgovern.model import ServiceKey
 from ssgovern.server.api.http.console.access_forms import LIFETIMES_DAYS, AccessFor, expiry_ms
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of, key_of
+from ssgovern.server.api.http.console.preconditions import check_seen, fingerprint
 from ssgovern.server.api.http.console.site import Site, action_response, html
 from ssgovern.server.service.access_audit import SET_ROLE
 
@@ -40,12 +42,23 @@ def _roles(site: Site, call: ConsoleCall, form: Mapping[str, str]) -> tuple[Role
 
 async def _form(site: Site, call: ConsoleCall) -> Response:
     site.actor(call).check(ADMIN, None)
+    _, stored = _roles(site, call, {})
+    shown = _fields_of(key_of(call), stored)
+    form = call.query if call.query.keys() - {"lang"} else shown
     try:
-        lines = service_roles.grant_lines(*_roles(site, call, call.query))
+        lines = service_roles.grant_lines(*_roles(site, call, form))
     except InvalidArgumentError as error:
         lines = [error.message]
     choices = {"uses": service_roles.USES, "lifetimes": LIFETIMES_DAYS}
-    return html(call.renderer.page("grant", key=key_of(call), lines=lines, **choices))
+    values = {"key": key_of(call), "lines": lines, "form": shown, "seen": fingerprint(stored)}
+    return html(call.renderer.page("grant", **values, **choices))
+
+
+def _fields_of(key: ServiceKey, role: Role | None) -> dict[str, str]:
+    """Return the values with which the form describes a stored role."""
+    needs = service_roles.ServiceNeeds(key) if role is None else service_roles.needs_of(key, role)
+    lists = {name: ", ".join(getattr(needs, name)) for name in _LISTS}
+    return lists | dict.fromkeys(needs.uses, "on")
 
 
 async def _grant(site: Site, call: ConsoleCall) -> Response:
@@ -53,6 +66,7 @@ async def _grant(site: Site, call: ConsoleCall) -> Response:
     SET_ROLE.check(actor)
     form = {name: values[0] for name, values in (await form_of(call, _FIELDS_MAX)).items()}
     role, before = _roles(site, call, form)
+    check_seen(call.renderer, form.get("seen", ""), fingerprint(before))
     if service_roles.grants_differ(role, before) and not form.get("replace"):
         raise InvalidArgumentError(say("grant_differs", name=role.name), field="replace")
     expires_at_ms = expiry_ms(form.get("days", "0"), call.renderer, site.backend.runtime.wall_ms())

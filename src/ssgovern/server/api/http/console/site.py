@@ -166,6 +166,8 @@ class Site:
         """Find what awaits the caller's approval, besides proposals. They must not raise."""
         self.user_warnings: Callable[[ConsoleCall], Awaitable[Mapping[str, str]]] = _no_warnings
         """Finds what each user would leave behind if removed, as a sentence. It must not raise."""
+        self.proposal_editor: Callable[[ServiceKey, int], str] = lambda _item, _number: ""
+        """Returns the URL of a better editor than that of items for a closed proposal, or ""."""
         self.item_rollout: ItemRollout | None = None
         self.worker_queue = WorkerQueue(backend.runtime)
         """Keeps long computations, such as diffs, off the event loop."""

@@ -97,6 +97,17 @@ OWN_TEXTS = {
     "live": Text("Live", "实时"),
     "connecting": Text("Connecting", "正在连接"),
     "lost": Text("Connection lost", "连接已断开"),
+    "login_ended": Text(
+        "Your login has ended. This page stays as it is: log in, then come back to this tab.",
+        "登录已过期。此页面保持不变：请重新登录，再回到此标签页。",
+    ),
+    "login_again": Text("Log in in a new tab", "在新标签页登录"),
+    "login_renewed": Text("You are logged in again, and can go on.", "已重新登录，可以继续。"),
+    "changed_meanwhile": Text(
+        "Nothing was changed, because somebody else changed this after you opened it. Check the"
+        " present state, and try again.",
+        "未做任何更改：你打开之后，其他人已更改了它。请查看当前状态后重试。",
+    ),
     "hazards_title": Text("This change is harmful, and was refused", "此变更有危害，已被拒绝"),
     "hazards_accept": Text("I intend this, and accept", "这是我的本意，我接受"),
     "hazards_go_on": Text("Make the change", "仍然变更"),
@@ -328,8 +339,8 @@ OWN_TEXTS = {
         "实例重新注册后，你的修改依然有效，直到将其重置。其他键仍以程序注册的值为准。",
     ),
     "metadata_malformed": Text(
-        'Write one JSON object whose values are texts, such as {{"env": "gray"}}.',
-        '请填写一个值为文本的 JSON 对象，例如 {{"env": "gray"}}。注意使用英文引号和逗号。',
+        'Write one JSON object whose values are texts, such as {"env": "gray"}.',
+        '请填写一个值为文本的 JSON 对象，例如 {"env": "gray"}。注意使用英文引号和逗号。',
     ),
     "metadata_same": Text("Nothing has changed.", "内容没有变化。"),
     "metadata_version": Text(
@@ -390,6 +401,11 @@ OWN_TEXTS = {
     "pick_all": Text("Select all shown", "选择所有显示的实例"),
     "n_picked": Text("{n} selected", "已选择 {n} 个"),
     "unpick": Text("Clear selection", "取消选择"),
+    "deregister_ask": Text(
+        "Remove {id}? It returns only if somebody registers it again.",
+        "删除 {id}？只有重新注册，它才会恢复。",
+    ),
+    "did_deregister": Text("{id} is removed", "{id} 已删除"),
     "none_left": Text(
         "{service} will have no instance left in traffic: callers will find none.",
         "{service} 将没有任何可用实例：调用方将找不到实例。",
@@ -722,6 +738,20 @@ OWN_TEXTS = {
         "admin：管理集群与访问控制。模式中的 * 匹配任意内容。",
     ),
     "group_service": Text("Service, or group/service", "服务，或 分组/服务"),
+    "remove_grant": Text("Remove row", "删除此行"),
+    "grant_pattern": Text("a name, or * for all", "名称，* 表示全部"),
+    "grant_incomplete": Text(
+        "Each row with a tick needs a namespace and a service. Enter * for all.",
+        "勾选了权限的每一行都必须填写命名空间和服务。* 表示全部。",
+    ),
+    "name_taken": Text("{name} exists already", "{name} 已存在"),
+    "first_user_admin": Text(
+        "The first user must be an admin: tick the role admin.",
+        "第一个用户必须是管理员：请勾选角色 admin。",
+    ),
+    "rights_where": Text("Namespace / service", "命名空间 / 服务"),
+    "rights_before": Text("Rights now", "当前权限"),
+    "rights_after": Text("Rights after saving", "保存后的权限"),
     "add_grant": Text("Add row", "再加一行"),
     "role_is_reader": Text("sees everything, changes nothing", "查看全部，不能更改"),
     "role_is_registrar": Text(
@@ -874,6 +904,7 @@ OWN_TEXTS = {
     "done_nacos_set_service": Text("Change the settings {name}", "更改设置 {name}"),
     "done_nacos_set_namespace": Text("Change the namespace {name}", "更改命名空间 {name}"),
     "done_log_in": Text("Log in", "登录"),
+    "done_log_in_as": Text("Log in as {name}", "以 {name} 登录"),
     "done_log_out": Text("Log out", "退出"),
     "done_hello": Text("Connect", "连接"),
     "done_register": Text("Register instances", "注册实例"),

@@ -80,6 +80,13 @@ _TOO_WEAK = Text(
     "不能过于简单或全是数字。使用此账号的应用也必须改用新密码。",
 )
 _CHANGED = Text("Your password is changed: log in with it.", "密码已修改，请用新密码登录。")
+_RECOVERY = (
+    "<details><summary>Lost the password? / 忘记密码？</summary>"
+    "<p>An admin can set a new one. If no admin can log in, stop a single node and run this "
+    "command. For a cluster, see “Access control” in the manual.</p>"
+    '<p lang="zh-CN">管理员可以重设密码。如果没有管理员能登录，请停止单节点并执行此命令。'
+    "集群请参见手册的“访问控制”。</p><p><code>ss-govern access init --recover</code></p></details>"
+)
 _OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
 """Matches same-origin paths.
 
@@ -244,6 +251,7 @@ class Gate:
         ended: list[tuple[str, Permit]] = scope.pop(PERMITS, [])
         refused = isinstance(error, (UnauthenticatedError, PermissionDeniedError))
         # Skip log-ins here: `note_log_in` audits them, because it knows the user name.
+        refused = refused and not (path == LOGIN_PATH and isinstance(error, UnauthenticatedError))
         done = path == LOGIN_PATH or path.startswith(REVIEWS) or _is_renewal(path)
         if refused or not (ended or done or method in ("GET", "HEAD")):
             principal: Principal | None = scope.get(WHO)
@@ -319,14 +327,16 @@ class Gate:
         try:
             await self._check_password(user, hashed, password, headers, origin)
         except (UnauthenticatedError, TooManyAttemptsError, UnavailableError) as error:
+            self.note_log_in(user, origin, error)
             if "text/html" not in headers.get("accept", ""):
                 raise
-            self.note_log_in(user, origin, error)
             message = f"{error.message} / {fault('zh', error)}"
-            return self.form(STATUSES[error.code], message, page, command)
+            return self.form(STATUSES[error.code], message, page, command, user=user)
         if self.access.needs_new_password(user, password):
             if command and "text/html" not in headers.get("accept", ""):
-                raise UnauthenticatedError("your password is too weak: change it in the console")
+                weak = UnauthenticatedError("your password is too weak: change it in the console")
+                self.note_log_in(user, origin, weak)
+                raise weak
             return await self._replace_password(user, hashed, form.get("new", ""), origin, page)
         self.note_log_in(user, origin)
         if command:
@@ -366,7 +376,7 @@ class Gate:
         """Ask for a new password in place of a weak one from Nacos, or store it."""
         if self.set_password is None or is_weak_password(user, new):
             self.note_log_in(user, origin, UnauthenticatedError("the password is too weak"))
-            return self.form(403, " / ".join(_TOO_WEAK), page, renewing=user)
+            return self.form(403, " / ".join(_TOO_WEAK), page, user=user, renews=True)
         await self.set_password(user, new, hashed)
         self.note_sign_on(user, origin, "own_password", [NEW_PASSWORD])
         return self.form(200, " / ".join(_CHANGED), page)
@@ -453,12 +463,19 @@ class Gate:
         self._attempts.was_right(attempt)
 
     def form(
-        self, status: int, fault: str, page: str, command: str = "", *, renewing: str = ""
+        self,
+        status: int,
+        fault: str,
+        page: str,
+        command: str = "",
+        *,
+        user: str = "",
+        renews: bool = False,
     ) -> Reply:
         """Return the bilingual log-in form. A successful log-in redirects to `page`.
 
-        With `command`, a log-in hands a token to the waiting `ss-govern login` instead. The user
-        `renewing` is also asked for a new password.
+        With `command`, a log-in hands a token to the waiting `ss-govern login` instead. With
+        `renews`, the form also asks for a new password.
         """
         alert = f'<p class="fault" role="alert">{escape(fault)}</p>' if fault else ""
         wanted = {"command": command} if command else {"next": page}
@@ -473,12 +490,13 @@ class Gate:
             status,
             f"{alert}{sign_on if self.sign_on else ''}"
             f'<form method="post" action="{escape(action)}"><label>User / 用户 '
-            f'<input type="text" name="user" value="{escape(renewing)}" autocomplete="username" '
-            "required autofocus></label>"
+            f'<input type="text" name="user" value="{escape(user)}" autocomplete="username" '
+            f"required{'' if user else ' autofocus'}></label>"
             '<label>Password / 密码 <input name="password" type="password" '
-            'autocomplete="current-password" required></label>'
-            f"{new if renewing else ''}"
-            '<button class="primary">Log in / 登录</button></form>',
+            f'autocomplete="current-password" required{" autofocus" if user else ""}></label>'
+            f"{new if renews else ''}"
+            '<button class="primary">Log in / 登录</button></form>'
+            f"{_RECOVERY}",
         )
 
     def page(self, status: int, main: str, *, head: str = "", form_target: str = "'self'") -> Reply:

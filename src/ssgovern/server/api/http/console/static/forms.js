@@ -35,7 +35,7 @@
     } catch {
       /* not JSON: show the HTTP status instead */
     }
-    if (!successful && xhr.status && !result.fields?.hazards)
+    if (!successful && ![0, 401].includes(xhr.status) && !result.fields?.hazards)
       showError(form, result.fields?.field, result.detail || `HTTP ${xhr.status}`);
     if (successful && elt.getAttribute("hx-swap") === "none") clearErrors(form);
   });

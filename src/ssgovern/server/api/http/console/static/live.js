@@ -8,7 +8,9 @@
     FIRST_MS = 500,
     MOST_MS = 10000,
     COUNT_MS = 5000;
-  const held = new Map();
+  const held = new Map(),
+    // The held updates that are applied already, apart from a changed form.
+    kept = new Map();
   let source = null,
     retry = 0,
     pause = FIRST_MS,
@@ -28,7 +30,6 @@
       return null;
     }
   })();
-  const hasEdit = () => document.querySelector("[data-unsaved]") !== null;
   const byId = (id) => document.getElementById(id);
   const words = () => {
     const el = byId("live");
@@ -71,9 +72,10 @@
       (f !== null && el.contains(f) && f.matches("input:not([type=checkbox]), select, textarea"))
     );
   }
-  function put(id, html, highlight) {
+  function put(id, html, highlight, isRetry = false) {
     const old = byId(id);
     if (!old) return;
+    if (isRetry && kept.get(id) === html && ssgovernEntries.changedIn(old).length) return;
     if (isBusy(old)) {
       held.set(id, html);
       return;
@@ -88,6 +90,11 @@
     const focused = old.contains(document.activeElement) ? document.activeElement : null;
     const place = focused ? [...old.querySelectorAll(FOCUSED)].indexOf(focused) : -1;
     const scrolled = old.querySelector(".scroll")?.scrollLeft ?? 0;
+    const { piece, isKept } = ssgovernEntries.keepForms(old, fresh);
+    // The update is applied again once the form is sent or reset.
+    kept.delete(id);
+    if (isKept) for (const updates of [held, kept]) updates.set(id, html);
+    if (piece === old) return;
     old.replaceWith(fresh);
     if (highlight && fresh.dataset.flash !== undefined) fresh.classList.add("changed");
     if (scrolled) fresh.querySelector(".scroll").scrollLeft = scrolled;
@@ -143,12 +150,11 @@
       if (slot.innerHTML !== html) slot.innerHTML = html;
     }
   }
-  addEventListener("focusout", () =>
-    setTimeout(() => {
-      for (const [id, html] of [...held]) put(id, html, false);
-      fillSlots();
-    }, 50),
-  );
+  function applyHeld() {
+    for (const [id, html] of [...held]) put(id, html, false, true);
+    fillSlots();
+  }
+  for (const name of ["focusout", "reset"]) addEventListener(name, () => setTimeout(applyHeld, 50));
 
   // --- the stream
   function say(state) {
@@ -190,21 +196,9 @@
       source = null;
     }
   }
-  // The stream may have failed because the login ended. If so, reload to get the login page.
-  async function checkLogin() {
-    // With `lang`, the answer would undo a later choice of language.
-    const here = new URL(location.href);
-    here.searchParams.delete("lang");
-    const answer = await fetch(here, {
-      headers: { accept: "text/html" },
-      redirect: "manual",
-    }).catch(() => null);
-    // Only the status matters; the body would compete with the stream on a slow connection.
-    answer?.body?.cancel();
-    if (answer && (answer.type === "opaqueredirect" || answer.status === 403)) location.reload();
-  }
   function fail() {
-    checkLogin();
+    // The stream may have failed because the login ended.
+    document.dispatchEvent(new Event("ssgovern:disconnected"));
     close();
     bad();
     retry = setTimeout(open, pause);
@@ -320,23 +314,32 @@
     dialog.addEventListener(
       "close",
       () => {
-        if (dialog.returnValue === "yes") go();
+        if (dialog.returnValue === "yes") go(warning.hidden ? "" : "last-instance");
         (byId(button.id) || button).focus();
       },
       { once: true },
     );
     dialog.showModal();
   }
-  // Send from the body, not the button: a live update may replace the button at any time, and htmx ignores
+  // Do not send from the button: a live update may replace the button at any time, and htmx ignores
   // detached elements.
-  const send = (address, values) =>
-    htmx.ajax("POST", address, { source: document.body, swap: "none", values });
+  function send(address, accepted, values, then) {
+    const url = new URL(address, location.href);
+    if (accepted) url.searchParams.append("accept", accepted);
+    // Each request has a source of its own, because htmx queues those of one source.
+    const source = document.body.appendChild(document.createElement("span"));
+    if (then) source.dataset.then = then;
+    htmx.ajax("POST", url.pathname + url.search, { source, swap: "none", values }).then(
+      () => source.remove(),
+      () => source.remove(),
+    );
+  }
   document.addEventListener("htmx:confirm", (e) => {
     const asking = e.target.closest("[data-ask]");
     if (!asking || e.detail.elt !== asking) return;
     e.preventDefault();
-    ask(asking, asking.dataset.ask, [asking.closest("tr")].filter(Boolean), () =>
-      send(asking.getAttribute("hx-post")),
+    ask(asking, asking.dataset.ask, [asking.closest("tr")].filter(Boolean), (accepted) =>
+      send(asking.getAttribute("hx-post"), accepted, {}, asking.dataset.then),
     );
   });
 
@@ -392,7 +395,7 @@
       .map((box) => box.closest("tr"));
     const named = ids.slice(0, 8).join(", ") + (ids.length > 8 ? ", …" : "");
     const text = button.dataset.ask.replace("{n}", ids.length).replace("{ids}", () => named);
-    ask(button, text, rows, () => send(button.dataset.all, { id: ids }));
+    ask(button, text, rows, (accepted) => send(button.dataset.all, accepted, { id: ids }));
   });
 
   // --- clicking a row follows its link, except on a control or while selecting text
@@ -417,15 +420,19 @@
       } catch {
         /* not JSON: no message to show */
       }
+      if (result.secret) {
+        document.dispatchEvent(new CustomEvent("ssgovern:secret", { detail: result }));
+        return;
+      }
       if (xhr.status >= 200 && xhr.status < 300) {
         if (elt.dataset.then && !result.failed) {
           document.dispatchEvent(new Event("ssgovern:done"));
-          if (result.told && !result.secret) storage?.setItem(TOLD, result.told);
+          if (result.told) storage?.setItem(TOLD, result.told);
           location.href = elt.dataset.then;
           return;
         }
         const kind = result.warns ? "warn" : result.failed ? "bad" : "good";
-        if (result.told && !result.secret) toast(result.told, kind);
+        if (result.told) toast(result.told, kind);
         return;
       }
       if (result.fields?.hazards) {
@@ -433,19 +440,12 @@
         document.dispatchEvent(new CustomEvent("ssgovern:refused", { detail }));
         return;
       }
-      // Forms show errors next to their fields, and an editor shows that the log-in has ended.
-      if (
-        (xhr.status && elt.closest('#sheet, form.form:has([data-fault="*"])')) ||
-        (xhr.status === 401 && hasEdit())
-      )
-        return;
+      // Forms show errors next to their fields, and login.js shows that the login has ended.
+      if (xhr.status === 401) return;
+      if (xhr.status && elt.closest('#sheet, form.form:has([data-fault="*"])')) return;
       const { lost } = byId("toasts").dataset;
       toast(result.detail || (xhr.status ? `HTTP ${xhr.status}` : lost), "bad");
     });
-  });
-  document.addEventListener("htmx:beforeSwap", (e) => {
-    // On 401, reload the whole page instead of swapping an error into a table.
-    if (e.detail.xhr.status === 401 && !hasEdit()) location.reload();
   });
 
   // --- keyboard shortcuts and shard squares
