@@ -247,15 +247,17 @@ class ItemsFor:
             request.page_token = min(tokens, key=int)
 
     async def proposal(
-        self, key: ServiceKey, number: int, *, closed: bool = False
+        self, key: ServiceKey, number: int, *, closed: bool = False, reveal: bool = False
     ) -> pb.ConfigProposal:
-        """Return a proposal with its content, if that is not secret. Raises NotFoundError."""
+        """Return a proposal, with secret content only if `reveal` is set. Raises NotFoundError."""
         request = pb.ReadConfigProposalRequest(
             item=key_to_wire(key), proposal=number, closed=closed
         )
         self.check_read(key)
         found = await self._ask(key, "proposal", request, pb.ConfigProposal)
-        if found.version.secret:
+        if found.version.secret and reveal:
+            self._reveal(key, found.version)
+        elif found.version.secret:
             found.version.CopyFrom(without_content(found.version))
         return found
 

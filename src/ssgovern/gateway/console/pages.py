@@ -23,13 +23,13 @@ from ssgovern.capabilities.telemetry.console.addresses import PageAddress
 from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.queries import BreakdownQuery
 from ssgovern.capabilities.telemetry.service import lacks_collector
-from ssgovern.errors import NotFoundError, SsGovernError
+from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import GATEWAY_KINDS, ConsumerRule, EntryRule
 from ssgovern.sdk.rules.limits import ROUTE_CHARS_MAX
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of, table_query_of
-from ssgovern.server.api.http.console.rendering import View, part, wrapped
+from ssgovern.server.api.http.console.rendering import View, clock, part, wrapped
 from ssgovern.server.api.http.console.site import Site, action_response, html
 from ssgovern.server.api.http.request import WANTED, note_changed
 
@@ -186,6 +186,9 @@ async def change_consumer(site: Site, call: ConsoleCall) -> Response:
     call.scope[WANTED] = [(name[: limits.NAME_CHARS_MAX], "", action)]
     queries, secret = RuleQueries(site, call, key), ""
     queries.check(DocumentName(key.service, "consumer"), guards.PUBLISH)
+    today = clock(site.backend.runtime.wall_ms())[:10]
+    if "" < form.get("until", "")[:10] < today:
+        raise InvalidArgumentError(call.renderer.say("gateway_until_past"), field="until")
     if action in ("add", "add-key"):
         secret = consumers.new_key(site.backend.runtime.random_bytes(consumers.KEY_BYTES))
     given = secret or call.query.get("key", "")

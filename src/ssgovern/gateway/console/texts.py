@@ -53,6 +53,9 @@ TEXTS = {
     ),
     "gateway_note": Text("Note", "备注"),
     "gateway_until": Text("Last day", "最后有效日"),
+    "gateway_until_past": Text(
+        "This day is over, so the key would never work.", "这一天已经过去，密钥将无法使用。"
+    ),
     "gateway_until_help": Text("Empty: the key does not expire.", "留空表示密钥不过期。"),
     "gateway_make": Text("Make the key", "生成密钥"),
     "gateway_revoke": Text("Revoke", "吊销"),

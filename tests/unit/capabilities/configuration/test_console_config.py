@@ -88,7 +88,7 @@ def test_an_edit_keeps_windows_line_endings(site: Guarded) -> None:
     headers = {"accept": "text/html", **bearer("config-publisher")}
     page = site.ask(f"/config/edit?ns={KEY.namespace}&item={KEY.service}", headers=headers).text
     form = dict(re.findall(r'type="hidden" name="(version|crlf)" value="(\w+)"', page))
-    form |= {"content": "a: 1\nb: 3\n", "type": "yaml"}
+    form |= {"content": "a: 1\nb: 3\n", "type": "text"}
     assert send(site, f"/review{ITEM}", form).text.count("<ins") == 1
     send(site, f"/do{ITEM}/publish", reviewed(site, form))
     assert site.ask(PUBLISHED, headers=bearer("admin")).json()["content"] == "a: 1\r\nb: 3\r\n"
@@ -214,8 +214,8 @@ def test_a_group_is_exported_and_imported(site: Guarded) -> None:
 def test_items_are_copied_to_another_namespace(site: Guarded) -> None:
     """A copy publishes the previewed versions, leaves secrets out and needs the publish right."""
     site.rig.configuration.keys = Keys("0a" * 32, random_bytes=os.urandom)
-    secret = reviewed(site, {"content": "hush\n", "type": "yaml", "version": "2"})
-    hidden = secret | {"at": "0", "secret": "yes"}
+    secret = reviewed(site, {"content": "hush\n", "type": "yaml", "version": "2", "secret": "yes"})
+    hidden = secret | {"at": "0"}
     assert send(site, "/do/config/prod/default/db.yaml/publish", hidden).status_code == 200
     site.publish("pool: 1\n", KEY._replace(namespace="test"))
     site.publish("a: 1\n", KEY._replace(service="other.yaml"))

@@ -178,6 +178,7 @@ TEXTS = {
     "refuse": Text("Refuse", "拒绝"),
     "refuse_title": Text("Refuse proposal {n} for {name}", "拒绝 {name} 的变更申请 {n}"),
     "refuse_reason": Text("Reason", "拒绝原因"),
+    "refuse_reason_blank": Text("Write a reason.", "请填写原因。"),
     "refuse_reason_help": Text(
         "The author sees it, and can continue from the refused text.",
         "申请人会看到原因，并可在原内容上继续修改。",

@@ -14,6 +14,7 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
+from ssgovern.capabilities.configuration.console.effects import DetailChange, detail_changes
 from ssgovern.capabilities.configuration.console.proposals import replacement_warnings
 from ssgovern.capabilities.configuration.console.queries import forget_item
 from ssgovern.capabilities.configuration.console.searches import forget_survey, notices_on
@@ -33,6 +34,7 @@ from ssgovern.sdk.configuration.drafts import new_version
 from ssgovern.sdk.configuration.hazards import check_accepted
 from ssgovern.sdk.configuration.review import reviewed
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
+from ssgovern.server.api.http.console.preconditions import fingerprint
 from ssgovern.server.api.http.console.site import Site, action_response, html
 from ssgovern.wire.pb import configuration_pb2 as pb
 
@@ -65,6 +67,7 @@ class PreviewedChange(NamedTuple):
     compared: Diff | None = None
     fault: str = ""
     is_secret: bool = False
+    details: Sequence[DetailChange] = ()
 
 
 async def _check_hazards(
@@ -97,7 +100,7 @@ class Batches:
         form = await batch_form(call)
         try:
             batch = await self._source(call, form)
-            changes = await self._changes(call, batch)
+            changes, skipped = _chosen(await self._changes(call, batch), form)
         except (InvalidArgumentError, LimitExceededError) as error:
             if "hx-request" not in call.headers:
                 raise
@@ -121,13 +124,15 @@ class Batches:
         notices = await notices_on(self._site, call, keys) if "ns" in form else []
         notices += [each.message for each in await replacement_warnings(call, stored, keys)]
         seen = "" if is_wrong else _fingerprint(changes)
-        return html(call.renderer.piece("config_batch", self._name, shown, batch, seen, notices))
+        return html(
+            call.renderer.piece("config_batch", self._name, shown, batch, seen, notices, skipped)
+        )
 
     async def act(self, call: ConsoleCall) -> Response:
         """Publish the previewed changes."""
         form = await batch_form(call)
         batch = await self._source(call, form)
-        changes = await self._changes(call, batch)
+        changes, _ = _chosen(await self._changes(call, batch), form)
         if form.get("seen") != _fingerprint(changes) or any(each.fault for each in changes):
             raise InvalidArgumentError(call.renderer.say("batch_changed"), field="file")
         schemas = {_schema_of(each.key) for each in changes}
@@ -207,8 +212,14 @@ async def readable_items(stored: ItemsFor, namespace: str, group: str) -> dict[s
 
 async def batch_form(call: ConsoleCall) -> Form:
     """Return the fields of a submitted form that are not empty."""
-    form = await form_of(call, 10, config_limits.HTTP_CONFIG_BODY_BYTES_MAX)
+    form = await form_of(call, 12, config_limits.HTTP_CONFIG_BODY_BYTES_MAX)
     return {name: values[0] for name, values in form.items()}
+
+
+def _chosen(changes: list[PreviewedChange], form: Form) -> tuple[list[PreviewedChange], int]:
+    """Return the changes to make, and the number of existing items that the user skips."""
+    chosen = [each for each in changes if not (each.present and "skip" in form)]
+    return chosen, len(changes) - len(chosen)
 
 
 def _schema_of(key: ServiceKey) -> ServiceKey:
@@ -225,7 +236,8 @@ def _shown(
         if not existing.trial
         else call.renderer.say("trial_first", n=existing.trial, name=existing.name)
     )
-    return PreviewedChange(key, item, existing.version, fault=fault, is_secret=existing.secret)
+    details = detail_changes(existing, _version(item))
+    return PreviewedChange(key, item, existing.version, None, fault, existing.secret, details)
 
 
 def _completed(item: Unpacked, present: ConfigItem) -> Unpacked:
@@ -259,4 +271,4 @@ def _version(item: Unpacked, comment: str = "") -> pb.ConfigVersion:
 def _fingerprint(changes: Sequence[PreviewedChange]) -> str:
     """Hash the changes, so that publishing can verify that they match the preview."""
     values = [(each.key, each.present, each.item) for each in changes]
-    return hashlib.sha256(repr(values).encode()).hexdigest()
+    return fingerprint(values)

@@ -26,6 +26,7 @@ from ssgovern.model.namespaces import NamedNamespace, NamespaceNames
 from ssgovern.sdk.configuration.namespaces import store_namespace
 from ssgovern.server.api.http.console.access_forms import AccessFor
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of, is_granted
+from ssgovern.server.api.http.console.preconditions import check_seen, fingerprint
 from ssgovern.server.api.http.console.rendering import View
 from ssgovern.server.api.http.console.site import Page, Site, action_response, html
 from ssgovern.wire.pb import access_pb2
@@ -85,12 +86,18 @@ async def _form(site: Site, call: ConsoleCall) -> Response:
     users = [e.name for e in state.users if may_review(e) or e.name in approval.reviewers]
     is_enforced = site.access is not None and site.access.enforced
     values = {"id": id_, "approval": approval, "users": sorted(users), "is_enforced": is_enforced}
+    values["seen"] = _seen(site, await _names(site), id_) if id_ else ""
     return html(call.renderer.page("config_namespace_form", **values))
+
+
+def _seen(site: Site, names: NamespaceNames, id_: str) -> str:
+    approval = approval_of(_access_of(site, with_users=True), id_)
+    return fingerprint(names.of(id_), approval.is_on, sorted(approval.reviewers))
 
 
 async def _store(site: Site, call: ConsoleCall) -> Response:
     guards.NAME_NAMESPACE.check(site.actor(call))
-    lists = await form_of(call, 8 + limits.ACCESS_USERS_MAX)
+    lists = await form_of(call, 10 + limits.ACCESS_USERS_MAX)
     form = {name: values[0].strip() for name, values in lists.items()}
     id_, name, description = (form.get(each, "") for each in ("id", "name", "description"))
     wanted = NamedNamespace(id_, name, description, "production" in form)
@@ -98,13 +105,16 @@ async def _store(site: Site, call: ConsoleCall) -> Response:
     names = await stored.namespaces.read(site.backend.cluster_client)
     if "is_new" in form and wanted.id in names:
         raise InvalidArgumentError(call.renderer.say("namespace_exists", id=wanted.id), field="id")
+    check_seen(call.renderer, form.get("seen", ""), _seen(site, names, id_))
     if "had_approval" in form and "approval" not in form and "confirm_off" not in form:
         problem = call.renderer.say("approval_off_unconfirmed")
         raise InvalidArgumentError(problem, field="confirm_off")
     await store_namespace(stored.configuration, names, wanted)
     told = call.renderer.say("did_namespace", name=wanted.name or wanted.id)
+    if twins := [each for each in names.ids_named(name) if each != id_]:
+        told = call.renderer.say("namespace_twin", told=told, id=twins[0])
     if "approval" not in form and "had_approval" not in form:
-        return action_response(told)
+        return action_response(told, warns=bool(twins))
     approval = await _switch(site, call, id_, lists.get("reviewer", []), on="approval" in form)
     if approval.is_on or not approval.other_roles:
         return action_response(call.renderer.say(_DID_SWITCH[approval.is_on], told=told))

@@ -7,7 +7,6 @@ syntax checks and diffs run outside the event loop.
 
 from __future__ import annotations
 
-import hashlib
 import re
 from collections.abc import Mapping, Sequence
 from functools import partial
@@ -48,6 +47,7 @@ from ssgovern.capabilities.configuration.content.difference import Diff, shown_d
 from ssgovern.capabilities.configuration.content.layouts import NACOS_GROUP
 from ssgovern.capabilities.configuration.content.merging import marked_line, merge
 from ssgovern.capabilities.configuration.content.saved_files import read_saved
+from ssgovern.capabilities.configuration.http.bodies import ConfigFollowers
 from ssgovern.capabilities.configuration.http.items import History, text_of
 from ssgovern.capabilities.configuration.items_for import (
     APPROVE,
@@ -56,6 +56,7 @@ from ssgovern.capabilities.configuration.items_for import (
     READ_SECRET,
     ItemsFor,
 )
+from ssgovern.capabilities.configuration.validating.formats import title_of
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -67,6 +68,7 @@ from ssgovern.input_problems import InputProblem
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, ServiceKey, valid_key
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.configuration.content import type_of
+from ssgovern.sdk.configuration.hazards import EMPTY_SECRET, refuse_unless_accepted
 from ssgovern.sdk.configuration.syntax import TYPES
 from ssgovern.server.api.http.console.calls import (
     ConsoleCall,
@@ -75,6 +77,7 @@ from ssgovern.server.api.http.console.calls import (
     key_of,
     query_of,
 )
+from ssgovern.server.api.http.console.preconditions import fingerprint
 from ssgovern.server.api.http.console.rendering import Renderer, View
 from ssgovern.server.api.http.console.site import Page, SearchSource, Site, action_response, html
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -100,6 +103,20 @@ class Overtaken(NamedTuple):
     fields: dict[str, str]
     """The merged values of the form's fields."""
     conflicts: int
+
+
+class _Review(NamedTuple):
+    """An edit beside the version that it would replace."""
+
+    present: pb.ConfigVersion
+    wanted: pb.ConfigVersion
+    compared: Diff | None
+    """None if either content is secret."""
+    is_same: bool
+    keeps_content: bool
+    began: int
+    seen: str
+    overtaken: Overtaken | None
 
 
 def add(site: Site) -> None:
@@ -146,14 +163,18 @@ class ConfigPages:
         may_approve, may_publish = stored.allows(APPROVE, key), stored.allows(PUBLISH, key)
         chosen = _number(call.query.get("proposal", ""))
         waiting, closed = await previews(call, queries, self._compare, chosen)
+        followers, found = await queries.followers(), await queries.versions()
+        known = None if isinstance(followers, SsGovernError) else followers
+        rights = may_approve, may_publish, stored.allows(READ_SECRET, key)
         view.pieces["config-proposals"] = renderer.piece(
-            "config_proposals", key, waiting, may_approve, may_publish
+            "config_proposals", key, waiting, known, *rights
         )
         view.pieces["config-closed"] = renderer.piece("config_closed_proposals", closed)
-        followers = await queries.followers()
         fault = renderer.fault(followers) if isinstance(followers, SsGovernError) else ""
-        view.pieces["config-followers"] = renderer.piece("config_followers", followers, fault)
-        found = await queries.versions()
+        trial = 0 if isinstance(found, SsGovernError) else found.trial
+        view.pieces["config-followers"] = renderer.piece(
+            "config_followers", followers, fault, trial, limits.CONSOLE_PAGE
+        )
         warnings = (
             () if isinstance(found, SsGovernError) else await queries.warnings(found.versions[0])
         )
@@ -177,7 +198,7 @@ class ConfigPages:
         view.pieces["config-facts"] = renderer.piece(
             "config_facts", key, shown, found, may_publish, is_granted(call, PUBLISH)
         )
-        view.pieces["config-trial"] = await self._trial(call, queries, found, may_publish)
+        view.pieces["config-trial"] = await self._trial(call, queries, found, known, may_publish)
         if against and against != shown.version:
             old, new = sorted((against, shown.version))
             compared, fault = await self._difference(call, queries, found, old, new)
@@ -201,14 +222,21 @@ class ConfigPages:
         return view
 
     async def _trial(
-        self, call: ConsoleCall, queries: ItemQueries, found: History, may_publish: bool
+        self,
+        call: ConsoleCall,
+        queries: ItemQueries,
+        found: History,
+        followers: ConfigFollowers | None,
+        may_publish: bool,
     ) -> str:
         """Render a trial's audience and diff."""
         renderer = call.renderer
         if not found.trial:
             return renderer.piece("config_no_trial")
         compared, fault = await self._difference(call, queries, found, found.present, found.trial)
-        return renderer.piece("config_trial", queries.key, found, compared, fault, may_publish)
+        return renderer.piece(
+            "config_trial", queries.key, found, followers, compared, fault, may_publish
+        )
 
     async def _difference(
         self, call: ConsoleCall, queries: ItemQueries, found: History, old: int, new: int
@@ -254,6 +282,9 @@ class ConfigPages:
             proposed = await self._stored(call).proposal(key, continued, closed=True)
             if not is_editable(proposed):
                 raise InvalidArgumentError(call.renderer.say("proposal_no_text"), field="content")
+            is_closed = proposed.status.state > proposed.status.OUTDATED
+            if is_closed and (editor := self._site.proposal_editor(key, continued)):
+                return Response(status_code=303, headers={"location": editor})
             present, proposal = proposed.version, 0
             # The review then offers to merge any version that was published since.
             present.version = proposed.base
@@ -263,6 +294,7 @@ class ConfigPages:
         values: dict[str, object] = {
             "key": key,
             "notices": [] if present.version else await notices_on(self._site, call, [key]),
+            "is_taken": bool(present.version and call.query.get("new")),
             "line": _number(call.query.get("line", "")),
             "back": _back(call),
             "v": present,
@@ -288,31 +320,54 @@ class ConfigPages:
         key, renderer = key_of(call), call.renderer
         self._check_edit(call, key)
         form = await _form(call)
+        if call.query.get("only") == "reach":
+            return html(await self._reach(call, key, form))
         if "only" in call.query:
             return html(await self._fault(call, key, form))
         present, began = await self._present(call, key), _number(_field(form, "version"))
         if fault := await self._fault(call, key, form):
             return html(fault)
-        wanted = _version_of(form)
+        wanted, secret = _version_of(form), _secret_of(form)
+        seen, is_kept = _fingerprint(wanted, secret), _keeps_content(form)
+        wanted.secret = present.secret if secret is None else secret
         changed = overtaken = None
-        if not (present.secret or _secret_of(form)):
+        if not (present.secret or wanted.secret):
             changed = await self._compare(present.content, wanted.content)
         if present.version not in (0, began) and not present.secret:
             overtaken = await self._merged(call, key, began, present, wanted)
-        is_same = present.version > 0 and _fingerprint(present) == _fingerprint(wanted)
-        is_same = is_same and _secret_of(form) in (None, present.secret)
-        seen, back = _fingerprint(wanted), _back(call)
-        owner = re.split("[./]", key.service.removeprefix("@"))[0]
+        is_same = present.version > 0 and (
+            _fingerprint(present, present.secret) == _fingerprint(wanted, wanted.secret)
+        )
         continued = _number(_field(form, "continued"))
         replaced = await replacement_warnings(call, self._stored(call), [key], continued)
         warnings = [] if is_same else replaced
-        warnings += await self._stored(call).warnings(key, wanted)
+        warnings += [] if is_kept else await self._stored(call).warnings(key, _version_of(form))
+        if continued:
+            proposed = await self._stored(call).proposal(key, continued, closed=True)
+            if proposed.version.HasField("audience"):
+                wanted.audience.CopyFrom(proposed.version.audience)
+        owner = re.split("[./]", key.service.removeprefix("@"))[0]
+        review = _Review(present, wanted, changed, is_same, is_kept, began, seen, overtaken)
         return html(
             renderer.piece("config_warnings", warnings)
-            + renderer.piece(
-                "config_review", key, present, changed, is_same, began, seen, overtaken, back, owner
-            )
+            + renderer.piece("config_review", key, review, _back(call), owner)
         )
+
+    async def _reach(
+        self, call: ConsoleCall, key: ServiceKey, form: Mapping[str, Sequence[str]]
+    ) -> str:
+        """Render how many programs the chosen audience has now."""
+        renderer, to = call.renderer, _field(form, "to")
+        if to == "rollout":
+            return ""
+        try:
+            audience = _audience_of(renderer, form) if to == "some" else None
+        except InvalidArgumentError as error:
+            return renderer.piece("config_alert", renderer.fault(error))
+        followers = await ItemQueries(self._site, call, key).followers()
+        if isinstance(followers, SsGovernError):
+            return renderer.piece("config_alert", renderer.fault(followers))
+        return renderer.piece("config_reach", audience, followers)
 
     async def _fault(
         self, call: ConsoleCall, key: ServiceKey, form: Mapping[str, Sequence[str]]
@@ -323,7 +378,8 @@ class ConfigPages:
             wanted = _version_of(form)
             if line := marked_line(wanted.content.decode()):
                 return renderer.piece("config_alert", renderer.say("merge_open", n=line), line)
-            await self._stored(call).validate(key, wanted, secret=_secret_of(form))
+            if not _keeps_content(form):
+                await self._stored(call).validate(key, wanted, secret=_secret_of(form))
         except (InvalidArgumentError, LimitExceededError) as error:
             place = (error.fields.get(each, 0) for each in ("line", "column"))
             return renderer.piece("config_alert", renderer.fault(error), *place)
@@ -360,7 +416,10 @@ class ConfigPages:
         stored = self._stored(call)
         if action == "reveal":
             stored.check(guards.REVEAL, key)
-            found = await stored.version(key, before, reveal=True)
+            if proposal := _number(call.query.get("proposal", "")):
+                found = (await stored.proposal(key, proposal, closed=True, reveal=True)).version
+            else:
+                found = await stored.version(key, before, reveal=True)
             return html(renderer.piece("config_revealed", text_of(found)))
         if action in ("approve", "refuse"):
             return await decide(call, stored, key, before, approve=action == "approve")
@@ -370,9 +429,14 @@ class ConfigPages:
             case "publish":
                 form = await _form(call)
                 wanted, at = _version_of(form), _number(_field(form, "at"))
-                if _field(form, "seen") != _fingerprint(wanted):
-                    raise InvalidArgumentError(renderer.say("review_again"), field="content")
                 secret = _secret_of(form)
+                if _field(form, "seen") != _fingerprint(wanted, secret):
+                    raise InvalidArgumentError(renderer.say("review_again"), field="content")
+                if _keeps_content(form):
+                    wanted.content = await self._kept_content(call, at, wanted, secret)
+                elif secret and not wanted.content:
+                    message = renderer.say("secret_empty", name=key.service)
+                    refuse_unless_accepted(EMPTY_SECRET, message, stored.accepted)
                 if _field(form, "to") == "rollout":
                     return await self._roll_out(call, wanted, at, form)
                 if _field(form, "to") == "some":
@@ -398,7 +462,7 @@ class ConfigPages:
         forget_survey(call, stored)
         number = answer.version.version
         if not number:
-            return action_response(renderer.say("did_config_propose", name=key.service))
+            return action_response(renderer.say("did_config_propose", name=title_of(key.service)))
         if answer.version.HasField("audience"):
             who = audience_text(renderer, answer.version.audience)
             return action_response(
@@ -406,6 +470,19 @@ class ConfigPages:
             )
         done = "did_config_delete" if action == "delete" else "did_config_publish"
         return action_response(renderer.say(done, name=key.service, n=number))
+
+    async def _kept_content(
+        self, call: ConsoleCall, at: int, wanted: pb.ConfigVersion, secret: bool | None
+    ) -> bytes:
+        """Return the content of a secret whose details change. It never reaches the page."""
+        key, stored = key_of(call), self._stored(call)
+        present = await self._present(call, key)
+        if not present.secret or present.version != at:
+            raise RevisionConflictError(call.renderer.say("changed_meanwhile"))
+        # Ending the secrecy shows the content, and a check as another type tells about it.
+        is_hidden = secret is not False and wanted.type == present.type
+        reader = stored.unrestricted() if is_hidden else stored
+        return (await reader.version(key, at, reveal=True)).content
 
     async def _roll_out(
         self,
@@ -477,7 +554,7 @@ def _fields_of(version: pb.ConfigVersion) -> dict[str, str]:
 
 
 async def _form(call: ConsoleCall) -> Mapping[str, Sequence[str]]:
-    return await form_of(call, 16, config_limits.HTTP_CONFIG_BODY_BYTES_MAX)
+    return await form_of(call, 20, config_limits.HTTP_CONFIG_BODY_BYTES_MAX)
 
 
 def _field(form: Mapping[str, Sequence[str]], name: str) -> str:
@@ -488,6 +565,11 @@ def _secret_of(form: Mapping[str, Sequence[str]]) -> bool | None:
     """Return the form's secret flag, or None to leave it unchanged."""
     values = _field(form, "secret")
     return values == "yes" if values else None
+
+
+def _keeps_content(form: Mapping[str, Sequence[str]]) -> bool:
+    """Whether a form changes only a secret's details. The editor shows no secret content."""
+    return bool(_field(form, "is_secret")) and not _field(form, "content").strip()
 
 
 def _version_of(form: Mapping[str, Sequence[str]]) -> pb.ConfigVersion:
@@ -527,10 +609,10 @@ def _share_of(renderer: Renderer, form: Mapping[str, Sequence[str]]) -> int:
     return share
 
 
-def _fingerprint(version: pb.ConfigVersion) -> str:
-    """Hash a version's type, content, description and labels, but not its comment."""
-    values = (version.type, version.content, version.description, sorted(version.labels.items()))
-    return hashlib.sha256(repr(values).encode()).hexdigest()
+def _fingerprint(version: pb.ConfigVersion, secret: bool | None) -> str:
+    """Hash all that a review shows. It does not show the comment."""
+    labels = sorted(version.labels.items())
+    return fingerprint(version.type, version.content, version.description, labels, secret)
 
 
 def _number(text: str) -> int:

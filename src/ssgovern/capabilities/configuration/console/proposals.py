@@ -13,7 +13,7 @@ from ssgovern.capabilities.configuration.content.difference import Diff
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.proposals import Status
 from ssgovern.capabilities.configuration.validating.formats import changed_sentences, title_of
-from ssgovern.errors import SsGovernError
+from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.authors import person_of
 from ssgovern.sdk.configuration.values import ChangeWarning
@@ -29,7 +29,10 @@ class ProposalPreview(NamedTuple):
 
     it: pb.ConfigProposal
     is_own: bool
+    base: pb.ConfigVersion
+    """The version that it would replace, without its content; empty if there is none."""
     compared: Diff | None = None
+    """None if either content is secret."""
     removed: Sequence[str] = ()
     added: Sequence[str] = ()
     """For a rule document, the sentences of the rules that it adds or changes."""
@@ -70,7 +73,10 @@ async def decide(
     call: ConsoleCall, stored: ItemsFor, key: ServiceKey, number: int, *, approve: bool
 ) -> Response:
     """Approve, refuse or withdraw a proposal."""
-    comment = (await form_of(call)).get("comment", [""])[0].replace("\r\n", "\n").strip()
+    form = await form_of(call)
+    comment = form.get("comment", [""])[0].replace("\r\n", "\n").strip()
+    if "comment" in form and not comment:
+        raise InvalidArgumentError(call.renderer.say("refuse_reason_blank"), field="comment")
     answer = await stored.decide(key, number, approve=approve, comment=comment)
     forget_item(call, key)
     forget_survey(call, stored)
@@ -126,8 +132,9 @@ async def _preview(
         return await compare(old.content, new.content), *sentences
 
     found, own = await queries.proposed_difference(proposal, changes), is_own(call, proposal)
+    base = await queries.details(proposal.base) if proposal.base else pb.ConfigVersion()
+    if isinstance(base, SsGovernError):
+        return ProposalPreview(proposal, own, pb.ConfigVersion(), fault=call.renderer.fault(base))
     if isinstance(found, SsGovernError):
-        return ProposalPreview(proposal, own, fault=call.renderer.fault(found))
-    if found is None:
-        return ProposalPreview(proposal, own, fault=call.renderer.say("secret_compared"))
-    return ProposalPreview(proposal, own, *found)
+        return ProposalPreview(proposal, own, base, fault=call.renderer.fault(found))
+    return ProposalPreview(proposal, own, base, *found or ())

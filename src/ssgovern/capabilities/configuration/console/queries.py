@@ -12,6 +12,7 @@ from typing import TypeVar
 from ssgovern import limits
 from ssgovern.capabilities.configuration.http import followers, items
 from ssgovern.capabilities.configuration.http.bodies import ConfigFollowers
+from ssgovern.capabilities.configuration.item import without_content
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.configuration.review.warnings import may_warn
 from ssgovern.errors import SsGovernError
@@ -78,7 +79,7 @@ class ItemQueries:
 
     async def followers(self) -> ConfigFollowers | SsGovernError:
         """Return the programs that follow the item."""
-        ask = partial(followers.followers_of, self._shared, self.key, limits.CONSOLE_PAGE)
+        ask = partial(followers.followers_of, self._shared, self.key, limits.HTTP_PAGE_MAX)
         return await self._fetch(("config-followers", self.key), ask)
 
     async def proposals(self) -> list[pb.ConfigProposal]:
@@ -102,6 +103,14 @@ class ItemQueries:
             return shown(await self._shared.version(self.key, number))
 
         return await self._fetch(("config-version", self.key, number), ask, lasts=True)
+
+    async def details(self, number: int) -> pb.ConfigVersion | SsGovernError:
+        """Return a version without its content."""
+
+        async def ask() -> pb.ConfigVersion:
+            return without_content(await self._shared.version(self.key, number))
+
+        return await self._fetch(("config-details", self.key, number), ask)
 
     async def difference(
         self, old: int, new: int, shown: Callable[[bytes, bytes], Awaitable[T]]

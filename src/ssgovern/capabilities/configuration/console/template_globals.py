@@ -7,6 +7,7 @@ from urllib.parse import unquote, urlencode, urlsplit
 
 from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXTS
+from ssgovern.capabilities.configuration.console.effects import audience_size, detail_changes
 from ssgovern.capabilities.configuration.guards import APPROVE
 from ssgovern.capabilities.configuration.validating.formats import title_of
 from ssgovern.model import ServiceKey
@@ -26,6 +27,8 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
     """Return the template globals by name."""
     return {
         "audience": lambda audience: audience_text(renderer, audience),
+        "audience_size": partial(audience_size, renderer),
+        "detail_changes": detail_changes,
         "config_url": config_url,
         "config_key": _config_key,
         "shown_comment": partial(GeneratedComment.translate, language=renderer.language),
@@ -59,7 +62,7 @@ def is_editable(proposal: pb.ConfigProposal) -> bool:
     """Whether the editor can continue from all that a proposal holds."""
     version = proposal.version
     is_approved = proposal.status.state == proposal.status.APPROVED
-    return not (is_approved or version.secret or version.deleted or version.HasField("audience"))
+    return not (is_approved or version.secret or version.deleted or version.audience.labels)
 
 
 def items_url(service: ServiceKey) -> str:

@@ -66,6 +66,10 @@ TEXTS = {
         "它的页面和确认提示会带有红色标记，权限不受影响。",
     ),
     "namespace_exists": Text("The namespace {id} already exists", "命名空间 {id} 已存在"),
+    "namespace_twin": Text(
+        "{told}. The namespace {id} has the same name, so people may confuse them",
+        "{told}。命名空间 {id} 与它同名，容易混淆",
+    ),
     "did_namespace": Text("Saved the namespace {name}", "已保存命名空间 {name}"),
     "done_config_namespace": Text("Name a namespace", "为命名空间命名"),
     "compare_title": Text("Compare environments", "环境对比"),
@@ -460,14 +464,71 @@ TEXTS = {
     "secret_compared": Text(
         "The content is secret: no difference is shown.", "内容是密文：不显示差异。"
     ),
+    "secret_edit": Text(
+        "The content is secret and not shown here. Leave it empty to keep it, or enter the"
+        " complete new content.",
+        "内容是密文，此处不显示。留空则保持不变，否则请填写全部新内容。",
+    ),
+    "secret_kept": Text("The secret content stays as it is.", "密文内容保持不变。"),
+    "secret_empty": Text("The secret {name} would be empty.", "密文 {name} 的内容将为空。"),
     "secret_ends": Text(
         "This ends the item's secrecy: every reader will see its content.",
-        "此变更申请将取消配置项的密文状态：所有读者都能看到其内容。",
+        "此更改将取消配置项的密文状态：所有读者都能看到其内容。",
     ),
-    "secret_edit": Text(
-        "The content is secret and not shown here: enter the complete new content.",
-        "内容是密文，此处不显示：请重新填写全部内容。",
+    "secret_begins": Text(
+        "The item becomes secret: programs need the right config-read-secret to read it.",
+        "配置项将成为密文：程序需要 config-read-secret 权限才能读取。",
     ),
+    "config_taken": Text(
+        "{name} exists already. You are editing its version {n}.",
+        "{name} 已存在。你正在编辑它的版本 {n}。",
+    ),
+    "compare_secret_missing": Text(
+        "A secret is not copied: create it there.", "密文不能复制：请在那里新建。"
+    ),
+    "reach_all": Text(
+        "This reaches all {n} programs that follow the item now.",
+        "将发布到当前订阅此配置项的全部 {n} 个程序。",
+    ),
+    "reach_all_one": Text(
+        "This reaches the one program that follows the item now.",
+        "将发布到当前订阅此配置项的 1 个程序。",
+    ),
+    "reach_about": Text(
+        "This reaches about {n} of the {total} programs that follow the item now.",
+        "当前订阅此配置项的 {total} 个程序中，约 {n} 个会收到。",
+    ),
+    "reach_at_most": Text(
+        "This reaches about {n} of the {total} programs that follow the item now, or fewer if"
+        " some are in other zones.",
+        "当前订阅此配置项的 {total} 个程序中，约 {n} 个会收到；其他可用区的程序不会收到。",
+    ),
+    "reach_too_few": Text(
+        "This may reach no program: the share is too small for those that follow the item now"
+        " ({total}).",
+        "可能没有程序会收到：对当前订阅此配置项的 {total} 个程序而言，比例太小。",
+    ),
+    "reach_unnamed": Text(
+        "This may reach no program: none of those that follow the item now ({total}) is listed"
+        " with such a name or address.",
+        "可能没有程序会收到：当前订阅此配置项的 {total} 个程序中，没有列出这样的名称或地址。",
+    ),
+    "trial_untried": Text(
+        "No running program has version {n}, so nothing has tried it.",
+        "没有运行中的程序使用版本 {n}，因此它未经试用。",
+    ),
+    "trial_users": Text(
+        "Programs that use it: {n} of {total}.", "使用它的程序：{n} 个，共 {total} 个。"
+    ),
+    "follower_outside": Text("not in the trial", "不在灰度范围内"),
+    "version_repeats": Text("the content of version {n}", "内容同版本 {n}"),
+    "batch_counts": Text(
+        "New items: {new}. Existing items that will be replaced: {replaced}.",
+        "新建配置项：{new} 个。将被覆盖的已有配置项：{replaced} 个。",
+    ),
+    "batch_secrets": Text("Secrets among them: {n}.", "其中密文：{n} 个。"),
+    "batch_skip": Text("Skip the existing items ({n})", "跳过已有的配置项（{n}）"),
+    "batch_replaces": Text("replaces version {n}", "覆盖版本 {n}"),
     "secret_begin": Text(
         "Secret: kept encrypted and shown only on request, also in later versions",
         "密文：加密保存，仅在请求时显示，对以后的版本也有效",
@@ -498,6 +559,7 @@ TEXTS = {
     "done_config_withdrawn": Text("Withdraw a change of {service}", "撤回 {service} 的更改"),
     "done_namespace_approval_on": Text("Turn approval on for {name}", "为 {name} 开启审批"),
     "done_namespace_approval_off": Text("Turn approval off for {name}", "为 {name} 关闭审批"),
+    "done_namespace_name": Text("Name the namespace {name}", "为命名空间 {name} 命名"),
     "done_namespace_marked": Text("Marked {name} as production", "将 {name} 标记为生产环境"),
     "done_namespace_unmarked": Text(
         "Removed the production mark of {name}", "取消 {name} 的生产环境标记"

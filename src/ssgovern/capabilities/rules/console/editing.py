@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from typing import NamedTuple
-from urllib.parse import quote, unquote
+from urllib.parse import quote, unquote, urlencode
 
 from starlette.responses import Response
 
@@ -25,6 +25,7 @@ from ssgovern.capabilities.rules.checking.yaml_edits import flow, rewritten, wit
 from ssgovern.capabilities.rules.console import canaries, defaults, form_view, forms, placing
 from ssgovern.capabilities.rules.console.fields import FORMS, HOSTS
 from ssgovern.capabilities.rules.console.queries import RuleQueries, rules_key
+from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.rules.console.rows import written_rules
 from ssgovern.capabilities.rules.enforcement.status import RuleStatus
 from ssgovern.capabilities.rules.sentences import sentence as sentence_of
@@ -35,6 +36,7 @@ from ssgovern.errors import (
     NotFoundError,
     RevisionConflictError,
 )
+from ssgovern.model import ServiceKey
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules import limits as rule_limits
@@ -108,8 +110,14 @@ async def editor(site: Site, call: ConsoleCall) -> Response:
         "field_max": forms.FIELD_CHARS_MAX,
         "comment_max": config_limits.CONFIG_COMMENT_BYTES_MAX,
         "is_filled": False,
+        "continued": 0,
     }
-    if "rule" in call.query and name.kind in FORMS:
+    if number := _number(call.query.get("proposal", "")):
+        stored = ItemsFor.request(site, call.scope)
+        proposed = await stored.proposal(queries.item_of(name), number, closed=True)
+        text = proposed.version.content.decode(errors="replace")
+        values |= {"text": text, "began": proposed.base, "is_filled": True, "continued": number}
+    elif "rule" in call.query and name.kind in FORMS:
         position = _number(call.query["rule"])
         rule, count = {}, 0
         if present and position:
@@ -128,6 +136,14 @@ async def editor(site: Site, call: ConsoleCall) -> Response:
             "may_make_key": queries.may_edit(DocumentName(name.service, "consumer")),
         }
     return site.whole(call, "rules_edit", "gateway" if name.kind == "entry" else "rules", values)
+
+
+def editor_of_proposal(_site: Site, item: ServiceKey, number: int) -> str:
+    """Return the URL of the editor with a proposal's text, or "" if the item holds no rules."""
+    if (name := DocumentName.from_item(item.service)) is None:
+        return ""
+    query = {"of": name.service, "kind": name.kind, "part": name.part, "proposal": number}
+    return f"{rules_url(item._replace(service=name.service))}/edit?{urlencode(query)}"
 
 
 def _first_texts(query: Mapping[str, str]) -> Mapping[str, str]:

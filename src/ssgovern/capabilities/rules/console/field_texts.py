@@ -18,6 +18,13 @@ _FIELDS = {
             "客户端请求的路径。/orders/* 匹配 /orders/ 下的所有路径。留空表示全部路径。",
         ),
     ),
+    "alarm_above": (
+        Text("Upper threshold", "上限阈值"),
+        Text(
+            "The alarm fires above it. In the metric's unit: 5%, 800ms, 2GiB.",
+            "高于此值时触发。使用指标的单位：5%、800ms、2GiB。",
+        ),
+    ),
     "route_headers": (
         Text("Headers", "请求头"),
         Text(

@@ -159,11 +159,11 @@ _LAYOUTS: Mapping[str, tuple[RuleField, ...]] = {
         RuleField("stat", ("when", "stat"), example="per-call, max, p99", only=_OWN_METRIC),
         RuleField("attribute", ("when", "where"), example="payment=card", only=_OWN_METRIC),
         RuleField("above", ("when", "above"), example="5%"),
+        RuleField("below", ("when", "below")),
         RuleField("for", ("for",), example="1m"),
         RuleField("tell", ("tell",), "list", existing="receivers"),
         *_group(
             "condition",
-            RuleField("below", ("when", "below")),
             RuleField("subject", ("when", "on"), "choice", "service"),
             RuleField("only", ("when", "only"), "list", "/checkout"),
             RuleField("least", ("when", "of-at-least"), example="1"),

@@ -40,6 +40,7 @@ def add(site: Site) -> None:
     site.inner_pages.append(("rules_new", "/rules/new", "config-publish"))
     site.on("GET", "/rules/open", lazily("pages", "go_to_service"))
     site.on("GET", f"{_SERVICE}/edit", lazily("editing", "editor"))
+    site.proposal_editor = lazily("editing", "editor_of_proposal")
     site.on("POST", f"/review{_SERVICE}", lazily("editing", "review"))
     site.on("POST", f"/do{_SERVICE}/publish", lazily("editing", "publish"))
     site.on("POST", f"/do{_SERVICE}/switch", lazily("editing", "switch"))
