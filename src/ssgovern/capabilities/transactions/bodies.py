@@ -64,7 +64,7 @@ class TransactionDetail(Body):
 
 
 class TransactionResource(Body):
-    """A resource that has workers or locks."""
+    """A resource that has workers or locks, or that a listed transaction waits for."""
 
     name: str
     workers: int

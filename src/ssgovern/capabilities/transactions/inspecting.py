@@ -48,7 +48,7 @@ def list_transactions(call: NativeRequest[pb.ListRequest]) -> None:
         return
     service: TransactionService = call.service
     request, parts = call.request, _parts(call)
-    prefix, text = key_of(request.namespace, ""), request.text.encode()
+    prefix, text = key_of(request.namespace, ""), request.text.encode().lower()
     listing = pb.Listing(stuck=_stuck(parts, request.namespace))
 
     def listed(part: Transactions, keys: list[str]) -> Iterator[pb.Transaction]:
@@ -56,22 +56,28 @@ def list_transactions(call: NativeRequest[pb.ListRequest]) -> None:
 
     stuck, others = [], []
     for part in parts:
-        keys = [k for k, each in part.unfinished.items() if k.startswith(prefix) and text in each]
+        keys = [
+            k
+            for k, each in part.unfinished.items()
+            if k.startswith(prefix) and text in each.lower()
+        ]
         first = [key for key in keys if key in part.stuck]
         rest = [] if request.only_stuck else [key for key in keys if key not in part.stuck]
         stuck.append(listed(part, first))
         others.append(listed(part, rest))
         listing.total += len(first) + len(rest)
+    awaited: set[str] = set()
     for group in (stuck, others):
         room = min(request.limit, limits.LISTED_MAX) - len(listing.transactions)
         for transaction in islice(merge(*group, key=lambda each: each.began_ms), room):
+            awaited.update(each.resource for each in progress.remaining(transaction))
             seen = _seen(service, transaction)
             seen.transaction.ClearField("branches")
             listing.transactions.append(seen)
     workers, locks = service.dispatcher.served(request.namespace), Counter[str]()
     for resource, holders in _locks(parts, request.namespace):
         locks[resource] += len(holders)
-    for resource in sorted({*workers, *locks})[: limits.LISTED_MAX]:
+    for resource in sorted({*workers, *locks, *awaited})[: limits.LISTED_MAX]:
         listing.resources.add(resource=resource, workers=workers[resource], locks=locks[resource])
     call.reply(listing)
 
@@ -86,13 +92,13 @@ def list_locks(call: NativeRequest[pb.ListRequest]) -> None:
     if not call.try_admit():
         return
     request, listing = call.request, pb.Listing()
-    text = request.text
+    text = request.text.lower()
     for part in _parts(call):
         states: dict[str, pb.State] = {}
         for resource, held in _locks((part,), request.namespace):
             holders = held
-            if text not in resource:
-                holders = {row: by for row, by in held.items() if text in row or text in by}
+            if text not in resource.lower():
+                holders = {row: by for row, by in held.items() if text in f"{row}\n{by}".lower()}
             listing.total += len(holders)
             room = min(request.limit, limits.LISTED_MAX) - len(listing.locks)
             for row, by in islice(holders.items(), room):

@@ -14,7 +14,8 @@ from ssgovern.capabilities.transactions.reasons import TransactionReason
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.sdk.transactions.ids import READ, SETTLE
-from ssgovern.server.api.http.console.calls import ConsoleCall, table_query_of
+from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted, table_query_of
+from ssgovern.server.api.http.console.preconditions import check_seen
 from ssgovern.server.api.http.console.rendering import Renderer, View, part
 from ssgovern.server.api.http.console.site import OverviewPart, Page, Site, action_response, reasons
 
@@ -36,10 +37,24 @@ def add(site: Site) -> None:
 def template_globals(renderer: Renderer) -> dict[str, object]:
     """Return the functions that the templates call."""
     return {
-        "transactions_url": lambda namespace, name: f"/transactions/{part(namespace)}/{part(name)}",
+        "transactions_url": _url,
         "transactions_traces": _traces_url,
         "transactions_problem": partial(TransactionReason.translate, language=renderer.language),
     }
+
+
+def _url(namespace: str, id_: str, action: str = "", **query: str) -> str:
+    """Return the URL of a transaction's page, or of an action on it."""
+    if id_ in (".", ".."):
+        # A browser resolves these in a path, however they are escaped.
+        id_, query = "-", {"id": id_, **query}
+    path = f"/transactions/{part(namespace)}/{part(id_)}"
+    path = f"/do{path}/{action}" if action else path
+    return f"{path}?{urlencode(query)}" if query else path
+
+
+def _id_of(call: ConsoleCall) -> str:
+    return call.query.get("id") or call.names["transaction"]
 
 
 def _traces_url(namespace: str, transaction_id: str, trace_id: str) -> str:
@@ -58,7 +73,7 @@ def _filters(call: ConsoleCall) -> dict[str, object]:
 
 
 def _names(call: ConsoleCall) -> dict[str, object]:
-    return {"ns": _namespace(call), "transaction_id": call.names["transaction"]}
+    return {"ns": _namespace(call), "transaction_id": _id_of(call)}
 
 
 async def _operator(site: Site, call: ConsoleCall) -> TransactionOperator:
@@ -87,7 +102,7 @@ async def _listing(site: Site, call: ConsoleCall) -> View:
             fault = "" if name == "resources" else renderer.fault(answer)
             piece = renderer.piece("transactions_fault", f"tx-{name}", fault)
         else:
-            piece = renderer.piece(f"transactions_{name}", namespace, answer, text)
+            piece = renderer.piece(f"transactions_{name}", namespace, answer, filters)
         view.pieces[f"tx-{name}"] = piece
     return view
 
@@ -121,7 +136,7 @@ async def _stuck(site: Site, call: ConsoleCall) -> OverviewPart:
 
 async def _one(site: Site, call: ConsoleCall) -> View:
     operator, namespace = await _operator(site, call), _namespace(call)
-    name, renderer = call.names["transaction"], call.renderer
+    name, renderer = _id_of(call), call.renderer
     found = await call.queries.fetch(("transaction", namespace, name), lambda: operator.show(name))
     if isinstance(found, NotFoundError):
         piece = renderer.piece("transactions_unknown", namespace, name)
@@ -130,13 +145,19 @@ async def _one(site: Site, call: ConsoleCall) -> View:
     else:
         everything = ServiceKey(namespace, DEFAULT_GROUP, "*")
         may_settle = site.access is None or site.access.allows(call.who, SETTLE, everything)
-        piece = renderer.piece("transactions_detail", namespace, found, may_settle)
+        piece = renderer.piece(
+            "transactions_detail", namespace, found, may_settle, is_granted(call, "admin")
+        )
     return View({"tx-one": piece})
 
 
 async def _intervene(site: Site, call: ConsoleCall) -> Response:
-    say, id_ = call.renderer.say, call.names["transaction"]
+    say, id_ = call.renderer.say, _id_of(call)
     action, branch = call.names["action"], call.query.get("branch", "")
+    if (state := call.query.get("state")) and action == "settle":
+        # Settling means that the work is done or that it is undone, depending on the state.
+        operator = await _operator(site, call)
+        check_seen(call.renderer, state, (await operator.show(id_)).status.state)
     status = await intervene(site, call.scope, _namespace(call), id_, action, branch)
     state = say(f"transactions_state_{status.state}")
     return action_response(say("transactions_did", id=status.id, state=state))

@@ -56,15 +56,37 @@ _OWN = {
     "trace": Text("Trace", "链路"),
     "find_traces": Text("Find its traces", "查找它的链路"),
     "ended_text": Text(
-        "An ended transaction keeps only its outcome. Its history is in its traces.",
-        "已结束的事务只保留结果，经过记录在链路中。",
+        "An ended transaction keeps only its outcome. The audit log shows whether somebody"
+        " settled a branch by hand. If its programs send traces, these show its steps.",
+        "已结束的事务只保留结果。审计日志会显示是否有人手动处理过分支。如果程序上报链路，"
+        "可在链路中查看各步骤。",
+    ),
+    "unknown_text": Text(
+        "It never began in this namespace, or is forgotten: an xid 5 minutes after its end, a"
+        " saga or message after transactions.ids_kept_days, which is 7 by default.",
+        "它从未在此命名空间开始，或者已结束并被遗忘：xid 保留 5 分钟，"
+        "Saga 和消息保留 transactions.ids_kept_days 天，"
+        "默认 7 天。",
+    ),
+    "by_hand": Text("Actions by hand", "人工操作记录"),
+    "matches": Text(
+        "Matches: {n}. Stuck in the whole namespace: {stuck}",
+        "匹配 {n} 个。整个命名空间中有 {stuck} 个卡住",
+    ),
+    "stuck_count": Text("{stuck} stuck", "{stuck} 个卡住"),
+    "no_match": Text("No unfinished transaction matches", "没有匹配的未结束事务"),
+    "none_stuck": Text("No transaction is stuck", "没有卡住的事务"),
+    "not_undone": Text("done, but its undo has not succeeded", "已执行，回滚尚未成功"),
+    "ask_settle": Text(
+        "Have you completed this branch's work on {resource} by hand? It gets no more"
+        " instructions.",
+        "你是否已手动完成此分支在 {resource} 上的工作？它将不再收到指令。",
+    ),
+    "ask_settle_undo": Text(
+        "Have you undone this branch's work on {resource} by hand? It gets no more instructions.",
+        "你是否已手动回滚此分支在 {resource} 上的工作？它将不再收到指令。",
     ),
     "unknown": Text("This transaction is not known", "没有这个事务"),
-    "unknown_text": Text(
-        "It never began in this namespace, or is forgotten: an xid 5 minutes after its end, "
-        "a saga or message after an hour at most.",
-        "它从未在此命名空间开始，或者已结束并被遗忘：xid 保留 5 分钟，Saga 和消息最多保留一小时。",
-    ),
     "stuck": Text("stuck", "卡住"),
     "due": Text("{order} is due", "等待{order}"),
     "failures": Text("failures: {n}", "已失败 {n} 次"),
@@ -76,10 +98,6 @@ _OWN = {
     "ask_drop": Text(
         "Drop the message {id}? Its sender may have committed, and its steps will never run.",
         "丢弃消息 {id}？发送方可能已经提交，而它的步骤将永远不会执行。",
-    ),
-    "ask_settle": Text(
-        "Have you done this branch's work on {resource} by hand? It gets no more instructions.",
-        "你是否已手动完成此分支在 {resource} 上的工作？它将不再收到指令。",
     ),
     "did": Text("{id}: {state}", "{id}：{state}"),
     "state_open": Text("open", "进行中"),
