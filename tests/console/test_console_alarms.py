@@ -95,6 +95,8 @@ def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
         expect(page.locator("#tm-silences table")).to_have_count(0, timeout=WAIT_MS)
         page.get_by_text("New silence").click()
         page.get_by_label("Reason").fill("moving house")
+        for field in ("service", "name"):
+            page.fill(f"#silence-{field}", "*")
         page.get_by_role("button", name="Silence", exact=True).click()
         shows("silences", "moving house")
         press("Test")

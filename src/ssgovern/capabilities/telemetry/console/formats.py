@@ -81,7 +81,13 @@ def fitted(name: str, width: int) -> str:
 def narrowed(at: PageAddress, field: str, value: str) -> str:
     """Return the URL of a page's search in logs, with one more condition on a field."""
     text = " ".join(dict.fromkeys(map(str, [*terms_of(at.text("q")), SearchTerm(field, value)])))
-    return at.to("/logs", q=text, service=at.text("service"), level=at.text("level"))
+    return at.to("/logs", **log_filters(at) | {"q": text})
+
+
+def log_filters(at: PageAddress) -> dict[str, str]:
+    """Return the parameters of a search in logs, which the links of its lines keep."""
+    names = "q", "service", "level", "instance", "lane", "version", "trace"
+    return {name: at.text(name) for name in names}
 
 
 RATES = ChartUnit(rate, 0.1)
@@ -106,7 +112,7 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
 
     formats = (
         *(rate, percent, duration, errors, cut, fitted),
-        *(narrowed, without_colours, word, around),
+        *(narrowed, log_filters, without_colours, word, around),
     )
     return {
         "tm": {

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple, TypeVar
 from markupsafe import Markup
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
+from ssgovern.capabilities.telemetry.answers import MissingCollector, TelemetryAnswer
 from ssgovern.capabilities.telemetry.console.addresses import (
     LONG_RANGES,
     RANGES_S,
@@ -35,7 +35,7 @@ from ssgovern.limits import NAME_CHARS_MAX
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.http.console.calls import ConsoleCall
-from ssgovern.server.api.http.console.rendering import View, wrapped
+from ssgovern.server.api.http.console.rendering import View, clock, wrapped
 from ssgovern.server.api.http.console.site import Page, Site
 
 A = TypeVar("A", bound=TelemetryAnswer)
@@ -103,12 +103,21 @@ class PageVisit:
     async def ask(self, query: TelemetryQuery[A]) -> A:
         """Answer a query for the services that the visitor may see."""
         answer = await ask(self.site.backend, self.call.who, query.focused(is_interactive=True))
-        self.missing |= {each.id: each.reason for each in answer.missing}
+        self.missing |= {each.id: self._reason(each) for each in answer.missing}
         self.thinned_until_ms = max(self.thinned_until_ms, answer.thinned_until_ms)
         self.covered = self.covered or TimeWindow(
             answer.since_ms, min(answer.until_ms, self.now_ms)
         )
         return answer
+
+    def _reason(self, missing: MissingCollector) -> str:
+        """Collectors write their reasons in English, but also state an outage in numbers."""
+        renderer = self.call.renderer
+        if renderer.language == "en" or not missing.down_ms:
+            return missing.reason
+        since_ms, until_ms = missing.down_ms[-1]
+        seconds = (until_ms - since_ms) // 1000
+        return renderer.say("telemetry_was_down", seconds=seconds, until=clock(until_ms))
 
     async def load_bounds(self) -> None:
         """Put the bounds of the page's namespace into its address."""

@@ -27,6 +27,7 @@ from ssgovern.capabilities.telemetry.console.addresses import (
     HOME,
     PageAddress,
     TimeWindow,
+    service_path,
     url,
 )
 from ssgovern.capabilities.telemetry.console.alarm_pages.alarm_words import AlarmWords
@@ -47,7 +48,7 @@ from ssgovern.model import DEFAULT_NAMESPACE, ServiceKey
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.server.api.http.console.namespace_labels import namespace_label
-from ssgovern.server.api.http.console.site import OverviewPart, ServicePanel, Site
+from ssgovern.server.api.http.console.site import OverviewPart, ServicePanel, Site, reasons
 from ssgovern.server.api.http.console.views import ServiceFlag
 
 T = TypeVar("T")
@@ -256,12 +257,11 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
     bad: list[str] = []
     notes: list[str] = []
 
-    def reason(into: list[str], key: str, names: Sequence[str]) -> None:
+    def reason(into: list[str], key: str, names: Sequence[str], link: str = "") -> None:
         more = f" +{len(names) - _NAMED}" * (len(names) > _NAMED)
         if names:
-            into.append(
-                renderer.say(f"telemetry_why_{key}", names=", ".join(names[:_NAMED]) + more)
-            )
+            text = renderer.say(f"telemetry_why_{key}", names=", ".join(names[:_NAMED]) + more)
+            into.extend(reasons([(text, link)]) if link else [text])
 
     has_collector = not (isinstance(troubles, SsGovernError) and lacks_collector(troubles))
     is_known = not isinstance(alarms, SsGovernError), not isinstance(troubles, SsGovernError)
@@ -278,14 +278,16 @@ async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
         (bad if is_critical else notes, "firing", met),
         (notes, "clearing", [each for each in alarms if each.phase == "clearing"]),
     ):
-        reason(into, key, [f"{e.name} ({_named(e.namespace, e.service)})" for e in some])
+        link = url(f"{HOME}/alarms", ns=some[0].namespace) if some else ""
+        reason(into, key, [f"{e.name} ({_named(e.namespace, e.service)})" for e in some], link)
     for into, condition in ((bad, "failing"), (notes, "slow")):
-        names = [
-            _named(e.at.namespace, e.service.calls.service)
+        places = [
+            (e.at.namespace, e.service.calls.service)
             for e in troubles.found
             if e.service.condition == condition
         ]
-        reason(into, condition, names)
+        link = service_path(*places[0]) if places else ""
+        reason(into, condition, [_named(*each) for each in places], link)
     reason(notes, "refusing", [_named(*each) for each in troubles.refusing])
     reason(notes, "unknown_calls", troubles.missing)
     reason(notes, "unchecked", namespaces[_NAMESPACES_MAX:] if has_collector else ())

@@ -86,6 +86,15 @@ _TEXTS = {
     "outside": Text("unknown callers", "未知调用方"),
     "is_unmeasured": Text("no calls counted", "未统计到调用"),
     "legend_dotted": Text("subscribed, no calls counted", "已订阅，未统计到调用"),
+    "by_callers": Text(
+        "Callers measure the calls of an instance, with the network and any wait. The other"
+        " figures come from the service itself, if it reports them.",
+        "实例的调用由调用方测量，包含网络和等待时间。其他数字来自服务自身（如果它上报）。",
+    ),
+    "was_down": Text(
+        "It was down for up to {seconds} s until {until}, so calls of that time may be missing.",
+        "它在 {until} 之前中断了最多 {seconds} 秒，这段时间的调用可能缺失。",
+    ),
     "unmeasured_edge": Text(
         "subscribed, not measured: the caller uses --xds, or reports no calls",
         "已订阅，未统计：调用方使用 --xds，或不上报调用",
@@ -158,7 +167,7 @@ _TEXTS = {
     "n_calls": Text("{n} calls", "{n} 次调用"),
     "n_errors": Text("{n} errors", "{n} 次错误"),
     "mean": Text("mean {time}", "平均 {time}"),
-    "longest": Text("longest {time}", "最长 {time}"),
+    "longest": Text("longest about {time}", "最长约 {time}"),
     "latency": Text("Latency", "延迟"),
     "p99": Text("Latency, p99", "延迟（p99）"),
     "errors": Text("Errors", "错误率"),

@@ -96,8 +96,13 @@ _TEXTS = {
     "type_wecom": Text("WeCom", "企业微信"),
     "type_email": Text("E-mail", "邮件"),
     "type_alertmanager": Text("Alertmanager", "Alertmanager"),
+    "star_all": Text("Enter a name, or * for all.", "请填写名称，* 表示全部。"),
+    "did_silence_none": Text(
+        "The silence has begun, but matches nothing so far: no service or alarm is called {names}.",
+        "静默期已开始，但目前不匹配任何告警：没有名为 {names} 的服务或告警。",
+    ),
+    "stuck": Text("Stuck transactions", "卡住的事务"),
     "new_silence": Text("New silence", "新建静默期"),
-    "empty_all": Text("Leave it empty to match all.", "留空表示全部。"),
     "changes": Text("Likeliest changes", "最可能相关的变更"),
     "no_likely": Text("No change is known to be involved.", "没有发现与此告警相关的变更。"),
     "other_changes": Text(

@@ -18,9 +18,9 @@ from ssgovern.capabilities.telemetry.console.alarm_pages import one_alarm, recei
 from ssgovern.capabilities.telemetry.console.alarm_pages.alarm_words import AlarmWords
 from ssgovern.capabilities.telemetry.console.alarm_pages.choices import choices
 from ssgovern.capabilities.telemetry.console.alarm_pages.one_alarm import may, operations_of
-from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage
+from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage, reach_of
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.model import check_name
+from ssgovern.model import Reach, check_name
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.server.api.http.console.site import Site, action_response
 from ssgovern.server.api.http.request import give_time, note_changed
@@ -39,7 +39,7 @@ def add(site: Site) -> None:
     page = TelemetryPage("alarms", "alarms", _SECTIONS, _fill, values=values)
     actions = _AlarmActions(site)
     site.page(f"{HOME}/alarms", page.at(site))
-    site.page(f"{HOME}/alarm", one_alarm.PAGE.at(site))
+    site.page(f"{HOME}/alarm", one_alarm.page_at(site))
     site.on("POST", f"/do{HOME}/silences/{{namespace}}", actions.silence)
     site.on("POST", f"/do{HOME}/silence/{{silence}}/end", actions.end_silence)
     site.on("POST", f"/do{HOME}/receivers/{{receiver}}/test", actions.test)
@@ -77,7 +77,20 @@ async def _fill(visit: PageVisit) -> None:
         "rules", "alarm_rules", rules[:most], states, found.evaluator, words, len(rules[most:])
     )
     visit.show("receivers", "alarm_receivers", found, words, may_test)
-    visit.show("silences", "alarm_silences", found.silences, may_silence)
+    names = _names_in(visit.site, visit.reach(), namespace, found)
+    visit.show(
+        "silences", "alarm_silences", found.silences, may_silence, *(e[:most] for e in names)
+    )
+
+
+def _names_in(
+    site: Site, reach: Reach | None, namespace: str, found: bodies.AlarmOverview
+) -> tuple[list[str], list[str]]:
+    """Return the services and the alarms that a silence can name."""
+    services = {each.key.service for each in site.summary.within(reach).of_namespace(namespace)}
+    services |= {each.service for each in found.rules} | {each.service for each in found.alarms}
+    names = {each.name for each in found.rules} | {each.name for each in found.alarms}
+    return sorted(services - {EVERY}), sorted(names)
 
 
 class _AlarmActions:
@@ -91,18 +104,41 @@ class _AlarmActions:
             raise InvalidArgumentError(
                 f"for must be one of {', '.join(_DURATIONS_MS)}", field="for"
             )
-        namespace, service = call.names["namespace"], given.get("service") or EVERY
+        namespace = call.names["namespace"]
         check_name("namespace", namespace)
+        for field in ("service", "name"):
+            if not given.get(field):
+                raise InvalidArgumentError(
+                    call.renderer.say("telemetry_alarm_star_all"), field=field
+                )
         wanted = bodies.SilenceAsk(
             namespace=namespace,
-            service=service[: limits.NAME_CHARS_MAX],
-            name=given.get("name", "")[: limits.NAME_CHARS_MAX] or EVERY,
+            service=given["service"][: limits.NAME_CHARS_MAX],
+            name=given["name"][: limits.NAME_CHARS_MAX],
             duration_ms=duration_ms,
             comment=given.get("comment", "")[: bodies.COMMENT_CHARS_MAX],
         )
         added = await operations_of(self._site, None).silence(self._site.actor(call), wanted)
         note_changed(call.scope, [(f"{added.service} {added.name}", "", given["for"])])
+        known = await self._known(call, namespace)
+        unknown = [
+            e
+            for e, of in zip((added.service, added.name), known, strict=True)
+            if e not in (EVERY, *of)
+        ]
+        if unknown:
+            warning = call.renderer.say(
+                "telemetry_alarm_did_silence_none", names=", ".join(unknown)
+            )
+            return action_response(warning, warns=True)
         return action_response(call.renderer.say("telemetry_alarm_did_silence"))
+
+    async def _known(self, call: ConsoleCall, namespace: str) -> tuple[list[str], list[str]]:
+        reach = reach_of(self._site, call, SILENCING)
+        found = await operations_of(self._site, reach).overview(
+            bodies.AlarmsQuery(namespace=namespace)
+        )
+        return _names_in(self._site, reach, namespace, found)
 
     async def end_silence(self, call: ConsoleCall) -> Response:
         """End a silence."""

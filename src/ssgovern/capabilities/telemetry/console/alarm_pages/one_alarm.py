@@ -25,14 +25,20 @@ from ssgovern.capabilities.telemetry.console.charts import (
     LineChart,
     TimeAxis,
 )
-from ssgovern.capabilities.telemetry.console.frame import PageVisit, TelemetryPage, reach_of
+from ssgovern.capabilities.telemetry.console.frame import (
+    PageVisit,
+    TelemetryPage,
+    reach_of,
+    service_in,
+)
 from ssgovern.capabilities.telemetry.console.metric_pages.machines import charts_of_quantity
 from ssgovern.capabilities.telemetry.console.metric_pages.metrics import charts_of_metric
 from ssgovern.capabilities.telemetry.queries import CallSeriesQuery
 from ssgovern.errors import PermissionDeniedError, SsGovernError
-from ssgovern.model import Reach
+from ssgovern.model import DEFAULT_GROUP, Reach
 from ssgovern.server.api.http.console.calls import ConsoleCall
-from ssgovern.server.api.http.console.site import Site
+from ssgovern.server.api.http.console.rendering import View
+from ssgovern.server.api.http.console.site import Page, Site
 
 _EVENTS_SHOWN = 20
 _GROUPS_MAX = 100
@@ -179,7 +185,19 @@ async def _call_charts(
     ]
 
 
-PAGE = TelemetryPage(
+def page_at(site: Site) -> Page:
+    """Return the page. To a visitor without the right, its alarm would look like a removed one."""
+    page = _PAGE.at(site)
+
+    async def make(call: ConsoleCall) -> View:
+        if site.access is not None and (key := service_in(call)) and key.service != EVERY:
+            site.access.check(call.who, "read", key.namespace, DEFAULT_GROUP, key.service)
+        return await page.make(call)
+
+    return page._replace(make=make)
+
+
+_PAGE = TelemetryPage(
     "alarm",
     "alarms",
     ("heading", "facts", "exception", "changes", "chart", "more-charts", "history"),

@@ -80,8 +80,8 @@ async def _fill_around(visit: PageVisit) -> None:
     at = visit.address
     query = LogsQuery(
         namespace=at.namespace,
-        service=at.text("service"),
-        instance=at.text("instance"),
+        service=at.text("line_service") or at.text("service"),
+        instance=at.text("line_instance") or at.text("instance"),
         around_us=at.number("around", TIME_MS_MAX * 1000),
         around_id=at.text("line"),
         limit=_AROUND_LINES,
