@@ -63,9 +63,12 @@
         button.checkVisibility() &&
         e.target.compareDocumentPosition(button) & Node.DOCUMENT_POSITION_FOLLOWING,
     );
-    if (!main) return;
+    // Without a button, a browser submits only a form that has one field.
+    const hasNoButton = e.target.form?.querySelector("button:not([type=button])") === null;
+    if (!main && !hasNoButton) return;
     e.preventDefault();
-    main.click();
+    if (main) main.click();
+    else e.target.form.requestSubmit();
   });
 
   // --- a double submission acts once
