@@ -46,15 +46,16 @@ def test_a_huge_paste_is_refused_at_once(
     page = open_page("/config")
     page.goto(page.url + "/edit?item=pasted.txt")
     page.wait_for_selector(".ace_editor")
-    paste = """size => {
+    paste = """([letter, size]) => {
         const clipboardData = new DataTransfer();
-        clipboardData.setData("text/plain", "a".repeat(size));
+        clipboardData.setData("text/plain", letter.repeat(size));
         const event = new ClipboardEvent("paste", { clipboardData, bubbles: true });
         document.querySelector(".ace_text-input").dispatchEvent(event);
     }"""
-    page.evaluate(paste, 5_000_000)
+    for text in (("a", 5_000_000), ("a", 910_000), ("字", 200_000)):
+        page.evaluate(paste, text)
     expect(page.locator("#toasts")).to_contain_text("at most 512 KiB")
-    page.evaluate(paste, 3)
+    page.evaluate(paste, ("a", 3))
     expect(page.locator("textarea[name=content]")).to_have_value("aaa")
 
 

@@ -251,3 +251,39 @@ def test_the_editor_starts_a_rollout_that_names_the_other_readers(
         expect(page.locator("#rollout")).to_contain_text("last step: stock", timeout=WAIT_MS)
         listing = "admin", "changes", "stock", "-n", "test"
         wait_until(lambda: "rollout 1 of shop" in company.run(*listing)[1])
+
+
+def test_a_second_resume_passes_no_step(company: Company, browser: Browser) -> None:
+    """A colleague's Resume makes an open question outdated, in the console and in the command."""
+    headers = {"authorization": f"Bearer {company.tokens['admin']}"}
+
+    def steer(*words: str) -> tuple[int, str]:
+        return company.run("admin", "rollout", words[0], "mail", *words[1:], "-n", "test")
+
+    with (
+        company.connect("admin", namespace="test") as registry,
+        browser.new_context(extra_http_headers=headers, locale="en-US") as context,
+    ):
+        context.set_default_timeout(WAIT_MS)
+        registry.register("mail", host="127.0.0.1", port=1, version="v1")
+        assert steer("start", "--to", "v2", "--steps", "10%,50%")[0] == 0
+        registry.register("mail", host="127.0.0.1", port=2, version="v2")
+        (page := context.new_page()).goto(f"{company.url}/rollouts/test/default/mail")
+        panel = page.locator("#rollout")
+        expect(panel.locator("h2")).to_contain_text("judging", timeout=WAIT_MS)
+        expect(panel.locator("caption")).to_contain_text("The present comparison")
+        page.click("#rollout-hold")
+        page.click("#ask [value=yes]")
+        expect(panel.locator("h2")).to_contain_text("on hold", timeout=WAIT_MS)
+        assert steer("promote", "--if-step", "1")[0] == 1
+        page.click("#rollout-resume")
+        assert steer("resume", "--if-rollout", "1")[0] == 0
+        page.click("#ask [value=yes]")
+        expect(page.locator(".toast.bad")).to_contain_text("has changed", timeout=WAIT_MS)
+        assert steer("resume")[0] == 1
+        expect(panel.locator("[aria-current=step]")).to_have_text("10%")
+        assert steer("promote", "--if-step", "2")[0] == 1
+        assert steer("promote", "--if-step", "1")[0] == 0
+        assert steer("abort")[0] == 0
+        code, said = steer("start", "--to", "v3")
+        assert "abort it" not in said, code

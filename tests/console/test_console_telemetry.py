@@ -6,6 +6,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from urllib.parse import parse_qs, urlsplit
 
 import httpx
 import pytest
@@ -146,6 +147,7 @@ def test_the_first_page_names_trouble_and_undoes_a_change(
     observed.send(shop(now_ms(), minutes=1, namespace="unregistered"))
     page.goto("/")
     expect(page.locator("#health.bad")).to_contain_text(re.compile("Failing: .*stock.*Slow: .*pay"))
+    expect(page.locator("#health").get_by_role("link", name="Failing:")).to_be_visible()
     expect(page.locator("#tm-troubles")).to_contain_text("unregistered")
     for chart, figure in (("rate", r"[1-9][\d.]*/s"), ("errors", r"0\.[1-9]%")):
         expect(page.locator(f"#tm-chart-{chart} h2")).to_contain_text(re.compile(figure))
@@ -418,6 +420,21 @@ def test_one_of_300_services_is_found(page: Page, observed: Observed) -> None:
     chosen.hover()
     expect(page.locator(".tm-edge.lit")).to_have_count(page.locator(".tm-edge").count())
     expect(page.locator("#tm-services tbody tr")).to_have_count(page.locator(".tm-node").count())
+
+
+def test_the_links_of_a_log_line_keep_the_filters(page: Page) -> None:
+    """The way back from the lines around it adds no filter, and a further one drops none."""
+    page.goto("/telemetry/logs?q=lock&level=warning")
+    page.locator(".tm-line summary").first.click()
+    page.locator(".tm-line a[href*='around=']").first.click()
+    page.get_by_role("link", name="Back to the search").click()
+    expect(page).to_have_url(re.compile(r"/logs\?level=warning&ns=default&q=lock$"))
+    page.locator(".tm-line summary").first.click()
+    around = page.locator(".tm-line a[href*='around=']").first.get_attribute("href") or ""
+    [instance] = parse_qs(urlsplit(around).query)["line_instance"]
+    page.goto(f"{page.url}&instance={instance}")
+    narrower = page.locator(".tm-line a[href*='q=lock+']").first
+    expect(narrower).to_have_attribute("href", re.compile(f"[?&]instance={instance}"))
 
 
 def test_logs_machines_and_collectors(page: Page, observed: Observed) -> None:

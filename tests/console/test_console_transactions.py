@@ -158,6 +158,15 @@ def test_the_console_leads_from_a_lock_to_its_end(
         page.get_by_role("link", name="Transactions").click()
         expect(page.locator("#tx-table")).to_contain_text("2 unfinished, 1 stuck")
         shot(page, "transactions")
+        expect(page.locator("#tx-resources tr", has_text="stock.reserve")).to_contain_text("■0")
+        for query, heading in (
+            ("q=STOCK", "Matches: 1. Stuck in the whole namespace: 1"),
+            ("attention=1", "1 stuck"),
+            ("q=nothing", "No unfinished transaction matches"),
+            ("", "2 unfinished, 1 stuck"),
+        ):
+            page.goto(f"/transactions?{query}")
+            expect(page.locator("#tx-table h2")).to_have_text(heading)
         page.get_by_role("link", name=SAGA).click()
         expect(page.locator("#tx-one")).to_contain_text('"<b>7</b>"')
         page.goto(page.url + "?lang=zh")
@@ -169,11 +178,37 @@ def test_the_console_leads_from_a_lock_to_its_end(
             "href", f"/telemetry/traces/{TRACE}?ns=default"
         )
         shot(page, "transaction")
+        expect(page.locator("#tx-one")).to_contain_text("its undo has not succeeded")
         for left in (1, 0):
             page.get_by_role("button", name="Settle").last.click()
+            expect(page.locator("#ask")).to_contain_text("Have you undone")
             page.locator("#ask [value=yes]").click()
             expect(page.get_by_role("button", name="Settle")).to_have_count(left)
         expect(page.locator("#tx-one")).to_contain_text("undone")
-        page.goto("/audit")
+        page.get_by_role("link", name="Actions by hand").click()
         expect(page.locator("main")).to_contain_text(f"Settle the transaction default/{bank.xid}")
     assert json.loads(bank.command("transactions", "locks", "--json"))["total"] == 0
+
+
+def test_a_transaction_called_dots_has_a_page_that_fits_a_phone(
+    bank: Bank, browser: Browser
+) -> None:
+    """A browser would resolve its id in a path."""
+
+    async def begin() -> None:
+        site = bank.site
+        async with ssgovern.connect(site.node.address, token=site.token, timeout=60.0) as sdk:
+            await coordinator_of(sdk).begin_steps("..", [("shipping", b"")], WEEK_S)
+
+    in_thread(begin())
+    url = f"http://127.0.0.1:{bank.site.http_port}"
+    with browser.new_context(base_url=url, locale="en-US") as context:
+        enter(page := context.new_page(), "admin", ADMIN)
+        page.set_viewport_size({"width": 390, "height": 820})
+        page.goto("/transactions")
+        page.get_by_role("link", name="..", exact=True).click()
+        lines = "cell => { const r = new Range(); r.selectNode(cell.firstChild); return r.getClientRects().length }"
+        assert page.locator(".tx-name").evaluate(lines) == 1
+        page.click("#tx-abort")
+        page.click("#ask [value=yes]")
+        expect(page.locator("#tx-one")).to_contain_text("aborted by an operator")

@@ -27,6 +27,7 @@ from support.transacting import coordinator_of, stuck_transfer
 PROTECTED = "protected"
 """Items with this word in their names need approval."""
 PASSWORD = "correct horse battery"
+_LAST = "?accept=last-instance"
 _ADMIN = {"authorization": f"Bearer {ADMIN.text}"}
 
 
@@ -82,8 +83,8 @@ _OF_INSTANCES = [
             api(f"PATCH {_ONE}", weight=5),
             console(f"{_PAGE}/NAME/weight", weight=5),
             console(f"{_PAGE}/NAME/metadata", metadata='{"a": "b"}'),
-            console(f"{_PAGE}/NAME/disable"),
-            console(f"{_PAGE}/disable", id="NAME"),
+            console(f"{_PAGE}/NAME/disable{_LAST}"),
+            console(f"{_PAGE}/disable{_LAST}", id="NAME"),
             nacos(f"PUT /nacos/v1/ns/instance?{_ADDRESS}&weight=5"),
             nacos(f"PUT /nacos/v1/ns/instance/metadata/batch?{_ADDRESS}&metadata=a=b"),
             eureka("PUT /eureka/apps/NAME/NAME/status?value=OUT_OF_SERVICE"),
@@ -123,7 +124,7 @@ _OF_INSTANCES = [
         "instance.drain",
         "write",
         _instance,
-        [api(f"POST {_ONE}/drain", deregister=True), console(f"{_PAGE}/NAME/drain")],
+        [api(f"POST {_ONE}/drain", deregister=True), console(f"{_PAGE}/NAME/drain{_LAST}")],
     ),
     Case(
         "nacos.set_service",
@@ -484,7 +485,7 @@ _OF_RELEASES = [
         [
             _ask_telemetry("silence", **_SILENCE),
             api("POST /alarms/silences", **_SILENCE),
-            console("/telemetry/silences/default?for=1h", service="NAME"),
+            console("/telemetry/silences/default?for=1h", service="NAME", name="*"),
         ],
     ),
     Case(
@@ -626,7 +627,9 @@ _OF_ADMINS = [
     _of_access(
         "set_role",
         lambda it, s: it.set_role(s.name, [("*", "*", ["read"])]),
-        console("/access/roles/NAME/set", **{"actions.0": "read"}),
+        console(
+            "/access/roles/NAME/set", **{"namespace.0": "*", "service.0": "*", "actions.0": "read"}
+        ),
         console(f"/grant{_PAGE}", calls="stock"),
     ),
     _of_access(

@@ -34,7 +34,8 @@ class RolloutCommandAsk(Ask):
     number: int = Field(default=0, ge=0, description="only if this is still the rollout; 0: any")
     step: int | None = Field(default=None, ge=0, description="only if it is still at this step")
     stopped: bool | None = Field(
-        default=None, description="only if it still is, or is not, stopped so that `resume` applies"
+        default=None,
+        description="only if it is undecided, and is (or is not) stopped as `resume` needs",
     )
 
 

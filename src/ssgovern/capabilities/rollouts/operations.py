@@ -207,6 +207,8 @@ class RolloutOperations:
             asked.number not in (0, rollout.number)
             or asked.step not in (None, rollout.step)
             or asked.stopped not in (None, rollout.can_resume)
+            # The last step keeps its number, and a further `promote` would skip the drain's wait.
+            or (asked.stopped is not None and rollout.is_decided)
         ):
             raise RevisionConflictError("the rollout has changed in the meantime: check its status")
 

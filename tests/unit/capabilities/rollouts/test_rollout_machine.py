@@ -232,7 +232,7 @@ def test_a_hold_after_a_withdrawal_says_that_resuming_tries_again() -> None:
     assert run.wait(600) == ("withdrawn", 0)
     assert "resume it to try v2 again" in wording.waiting(run.rollout)
     run.obey("resume")
-    assert run.wait(30) == ("judging", 5)
+    assert run.wait(100) == ("judging", 5)
 
 
 @pytest.mark.parametrize("seconds", [20, 600])

@@ -97,7 +97,9 @@ async def compare(
                 pairs.append((group, own, other))
             else:
                 is_secret = (group, name) in ours and ours[group, name].secret
-                found.append(_without_contents(group, name, own, other)._replace(is_secret=is_secret))
+                found.append(
+                    _without_contents(group, name, own, other)._replace(is_secret=is_secret)
+                )
         found += await differences(pairs)
     found = [each for each in found if each.status != "same" or each.respelled or each.reordered]
     found.sort(key=lambda each: (each.rank, each.group, each.name))

@@ -76,7 +76,7 @@ _OWN = {
     "stuck_count": Text("{stuck} stuck", "{stuck} 个卡住"),
     "no_match": Text("No unfinished transaction matches", "没有匹配的未结束事务"),
     "none_stuck": Text("No transaction is stuck", "没有卡住的事务"),
-    "not_undone": Text("done, but its undo has not succeeded", "已执行，回滚尚未成功"),
+    "not_undone": Text("its undo has not succeeded", "回滚尚未成功"),
     "ask_settle": Text(
         "Have you completed this branch's work on {resource} by hand? It gets no more"
         " instructions.",

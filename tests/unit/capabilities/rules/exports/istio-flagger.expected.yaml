@@ -4,7 +4,7 @@
 # VirtualService orders, http[0]: left out its route: it sends calls to another service, orders-primary
 # VirtualService orders, http[0]: not carried over: rewrite
 # VirtualService stock, http[0]: left out: it is for a gateway, not for calls between services
-# VirtualService stock, http[3]: left out its route rule: rule 3 of stock.route can never match: rule 2 of stock.route comes before it and matches all of its requests. Reorder them, or narrow the earlier one
+# VirtualService stock, http[3]: left out its route rule: rule 3 of stock.route can never match: rule 2 of stock.route comes before it and matches all of its requests. Edit or narrow the earlier one, or reorder them in the YAML
 kind: call
 service: orders
 rules:

@@ -56,8 +56,10 @@ async def on_instance(
     await _check_not_last(site, call, [id_], form.get("weight", ""))
     try:
         report = await _act(site, call, id_, form)
-    except RevisionConflictError as error:
-        raise RevisionConflictError(call.renderer.say("changed_meanwhile")) from error
+    except RefusedError as refused:
+        if not isinstance(refused.error, RevisionConflictError):
+            raise
+        raise RevisionConflictError(call.renderer.say("changed_meanwhile")) from refused
     [report] = await _with_delivery(site, call, [report])
     return report
 

@@ -80,12 +80,16 @@ _TOO_WEAK = Text(
     "不能过于简单或全是数字。使用此账号的应用也必须改用新密码。",
 )
 _CHANGED = Text("Your password is changed: log in with it.", "密码已修改，请用新密码登录。")
+_LOST = Text("Lost the password?", "忘记密码？")
+_RECOVER = Text(
+    "An admin can set a new one. If no admin can log in, stop a single node and run this command."
+    " For a cluster, see “Access control” in the manual.",
+    "管理员可以重设密码。如果没有管理员能登录，请停止单节点并执行此命令。"
+    "集群请参见手册的“访问控制”。",
+)
 _RECOVERY = (
-    "<details><summary>Lost the password? / 忘记密码？</summary>"
-    "<p>An admin can set a new one. If no admin can log in, stop a single node and run this "
-    "command. For a cluster, see “Access control” in the manual.</p>"
-    '<p lang="zh-CN">管理员可以重设密码。如果没有管理员能登录，请停止单节点并执行此命令。'
-    "集群请参见手册的“访问控制”。</p><p><code>ss-govern access init --recover</code></p></details>"
+    f"<details><summary>{' / '.join(_LOST)}</summary><p>{' / '.join(_RECOVER)}</p>"
+    "<p><code>ss-govern access init --recover</code></p></details>"
 )
 _OWN_PATH = re.compile(r"/(?![/\\])[!-\[\]-~]{0,2000}")
 """Matches same-origin paths.
