@@ -27,6 +27,7 @@ from support.transacting import coordinator_of, stuck_transfer
 PROTECTED = "protected"
 """Items with this word in their names need approval."""
 PASSWORD = "correct horse battery"
+_LAST = "?accept=last-instance"
 _ADMIN = {"authorization": f"Bearer {ADMIN.text}"}
 
 
@@ -82,8 +83,8 @@ _OF_INSTANCES = [
             api(f"PATCH {_ONE}", weight=5),
             console(f"{_PAGE}/NAME/weight", weight=5),
             console(f"{_PAGE}/NAME/metadata", metadata='{"a": "b"}'),
-            console(f"{_PAGE}/NAME/disable"),
-            console(f"{_PAGE}/disable", id="NAME"),
+            console(f"{_PAGE}/NAME/disable{_LAST}"),
+            console(f"{_PAGE}/disable{_LAST}", id="NAME"),
             nacos(f"PUT /nacos/v1/ns/instance?{_ADDRESS}&weight=5"),
             nacos(f"PUT /nacos/v1/ns/instance/metadata/batch?{_ADDRESS}&metadata=a=b"),
             eureka("PUT /eureka/apps/NAME/NAME/status?value=OUT_OF_SERVICE"),
@@ -123,7 +124,7 @@ _OF_INSTANCES = [
         "instance.drain",
         "write",
         _instance,
-        [api(f"POST {_ONE}/drain", deregister=True), console(f"{_PAGE}/NAME/drain")],
+        [api(f"POST {_ONE}/drain", deregister=True), console(f"{_PAGE}/NAME/drain{_LAST}")],
     ),
     Case(
         "nacos.set_service",
@@ -381,7 +382,9 @@ _OF_ITEMS = [
 _ROLLOUTS, _ROLLOUT = "/namespaces/default/rollouts/default", "/rollouts/default/default/NAME"
 
 
-async def _rollout(scene: Scene, state: str = "judging", **plan: str) -> None:
+async def _rollout(
+    scene: Scene, state: str = "judging", is_on_hold: bool = False, **plan: str
+) -> None:
     record = RolloutRecord(
         namespace="default",
         group="default",
@@ -392,6 +395,7 @@ async def _rollout(scene: Scene, state: str = "judging", **plan: str) -> None:
         started_ms=1,
         state=state,
         since_ms=1,
+        is_on_hold=is_on_hold,
         kept_out=["v2"] if state == "rolled-back" else [],
     )
     await scene.served.node.server.services["rollouts"].ledger.write(state_of(record), 0)
@@ -451,6 +455,12 @@ _OF_RELEASES = [
         for each in ("promote", "hold", "abort")
     ),
     Case(
+        "rollouts.resume",
+        "config-publish read",
+        partial(_rollout, is_on_hold=True),
+        _commands("resume"),
+    ),
+    Case(
         "rollouts.abort",
         "write|config-publish read",
         partial(_rollout, config="NAME.yaml"),
@@ -475,7 +485,7 @@ _OF_RELEASES = [
         [
             _ask_telemetry("silence", **_SILENCE),
             api("POST /alarms/silences", **_SILENCE),
-            console("/telemetry/silences/default?for=1h", service="NAME"),
+            console("/telemetry/silences/default?for=1h", service="NAME", name="*"),
         ],
     ),
     Case(
@@ -617,7 +627,9 @@ _OF_ADMINS = [
     _of_access(
         "set_role",
         lambda it, s: it.set_role(s.name, [("*", "*", ["read"])]),
-        console("/access/roles/NAME/set", **{"actions.0": "read"}),
+        console(
+            "/access/roles/NAME/set", **{"namespace.0": "*", "service.0": "*", "actions.0": "read"}
+        ),
         console(f"/grant{_PAGE}", calls="stock"),
     ),
     _of_access(
