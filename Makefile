@@ -101,7 +101,7 @@ format: venv-dev ## Rewrite the code in the project's format
 
 sim: venv-dev ## Simulate with many seeds: make sim SEEDS=0-1999
 	@echo "==> sim: seeds $(SEEDS); a failure prints the seed that reproduces it"
-	@$(BIN)/python -m ssgovern.sim --seeds $(SEEDS) $(ARGS)
+	@$(BIN)/python -m ssgovern_sim --seeds $(SEEDS) $(ARGS)
 
 bench: venv-dev ## Measure against etcd and ZooKeeper, print the table
 	@echo "==> bench: needs an idle machine, and minutes for each case; ARGS='--only NAME' runs one"
@@ -146,7 +146,7 @@ release: venv-dev ## Build wheel, source package, SBOM, release notes and checks
 clean: ## Remove caches, demo data and build output
 	@echo "==> clean: caches, .run, .bench, .compat, .reports, dist, site"
 	@rm -rf .run .bench .compat .reports dist site .mypy_cache .ruff_cache .pytest_cache .hypothesis .import_linter_cache
-	@find src tests scripts benchmarks -name __pycache__ -type d -prune -exec rm -rf {} + 2>/dev/null || true
+	@find src simulator tests scripts benchmarks -name __pycache__ -type d -prune -exec rm -rf {} + 2>/dev/null || true
 
 distclean: clean ## Like clean, and also remove the virtual environment
 	@echo "==> distclean: $(VENV)"

@@ -14,7 +14,7 @@ DESCRIPTORS = {
     "ssgovern.capability",
     "ssgovern.cli.components",
     "ssgovern.server.components",
-    "ssgovern.sim.components",
+    "ssgovern_sim.components",
     "ssgovern.server.api.http.console.extensions",
 }
 """These modules state the types of components that their importers define. Only their imports at
@@ -23,8 +23,9 @@ run time count.
 
 
 def main() -> None:
-    graph = grimp.build_graph("ssgovern", cache_dir=None)
-    at_run_time = grimp.build_graph("ssgovern", cache_dir=None, exclude_type_checking_imports=True)
+    packages = "ssgovern", "ssgovern_sim"
+    graph = grimp.build_graph(*packages, cache_dir=None)
+    at_run_time = grimp.build_graph(*packages, cache_dir=None, exclude_type_checking_imports=True)
     for module in DESCRIPTORS:
         real = at_run_time.find_modules_directly_imported_by(module)
         for imported in graph.find_modules_directly_imported_by(module) - real:

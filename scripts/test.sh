@@ -91,7 +91,7 @@ smoke() {
 
 seeds() {
     stage "simulation: seeds $1" "${@:2}" \
-        "$bin/python" -m ssgovern.sim --end-early --seeds "$1" --jobs "$workers"
+        "$bin/python" -m ssgovern_sim --end-early --seeds "$1" --jobs "$workers"
 }
 
 # On a fresh clone, every worker would otherwise compile all tests and their imports by itself.

@@ -1,7 +1,7 @@
 """The descriptor of a capability, and the discovery of all descriptors.
 
 A capability is one folder: a feature, a protocol, a bridge, the gateway, or a package that
-registers an entry point. The node, the command and the simulator are assembled from these.
+registers an entry point. The node and the command are assembled from these.
 """
 
 from __future__ import annotations
@@ -20,7 +20,6 @@ from ssgovern.components import Component
 from ssgovern.components import LazyModule as LazyModule
 from ssgovern.errors import ConfigError
 from ssgovern.server.components import NodeComponents, Service, Settings
-from ssgovern.sim.components import SimulatedComponents
 
 if TYPE_CHECKING:
     from ssgovern.capabilities.configuration.inbox import OtherProposal
@@ -42,7 +41,7 @@ _NAME = re.compile("[a-z][a-z0-9-]{0,31}")
 
 
 @dataclass(frozen=True, kw_only=True, repr=False)
-class Capability(NodeComponents[Service, Settings], CommandComponents, SimulatedComponents):
+class Capability(NodeComponents[Service, Settings], CommandComponents):
     """Describes one capability. All components are optional.
 
     Each program declares its own part. The fields here serve other capabilities.
@@ -66,6 +65,8 @@ class Capability(NodeComponents[Service, Settings], CommandComponents, Simulated
     """The capability's additions to the list of changes, and the versions that it hides there."""
     to_review: Component[Callable[[Registry, Target], Awaitable[list[OtherProposal]]]] = None
     """The capability's additions to what `config inbox` lists for the caller's review."""
+    simulated: Component[object] = None
+    """An extension's `ssgovern_sim.judges.capability.Judged`. Only the simulator loads it."""
 
     def __repr__(self) -> str:
         return f"<Capability {self.name or 'registry'}>"

@@ -8,8 +8,8 @@ from typing import Any, TypeAlias, TypeVar
 
 import uvloop
 
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 T = TypeVar("T")
 Body: TypeAlias = Callable[[], Coroutine[Any, Any, T]]

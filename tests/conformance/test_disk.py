@@ -13,7 +13,7 @@ from ssgovern.core.storage import LogEntry, Wal, WalRecord, load_snapshots, writ
 from ssgovern.model import LogPosition
 from ssgovern.runtime import Disk
 from ssgovern.runtime.real import RealDisk
-from ssgovern.sim.world.disk import DiskImage, SimDisk
+from ssgovern_sim.world.disk import DiskImage, SimDisk
 
 IDENTITY = b"0123456789abcdef"
 Body = Callable[[Callable[[], Disk]], Coroutine[Any, Any, Any]]

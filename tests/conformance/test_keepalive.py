@@ -13,9 +13,9 @@ import sys
 import pytest
 from places import PLACES
 
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.transport.keepalive import since_last_packet_s, start_keepalive
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 _SO_ATTACH_FILTER = 26
 _RETURN_NOTHING = struct.pack("HBBI", 0x06, 0, 0, 0)

@@ -17,8 +17,8 @@ from ssgovern.errors import DeadlineExceededError, FencedError, UnavailableError
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.sim.world.loop import SimLoop
 from ssgovern.wire.frames import Frame, MessageType
+from ssgovern_sim.world.loop import SimLoop
 
 HOST = "127.0.0.1"
 ONE, TWO = NodeId(1), NodeId(2)

@@ -15,7 +15,7 @@ from ssgovern.core.controller.placement import shares
 from ssgovern.core.controller.rows import PlacementRow, placed, promoted, row_fault, with_in_sync
 from ssgovern.core.controller.state import ClusterSettings, Record, RowsChanged
 from ssgovern.model import NodeId, ShardId
-from ssgovern.sim.cores.controller_scale import TameCluster
+from ssgovern_sim.cores.controller_scale import TameCluster
 
 ZONES = st.lists(st.integers(1, 6), min_size=1, max_size=5)
 NODE = st.integers(0, 2**40).map(NodeId)

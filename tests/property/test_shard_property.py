@@ -22,10 +22,10 @@ from ssgovern.core.registry.snapshot import capture, digest_chunks, encode_chunk
 from ssgovern.core.registry.state import ShardState
 from ssgovern.model import ServiceKey, ShardId
 from ssgovern.server.components import make_part
-from ssgovern.sim.judges.ledger import LedgerEntry, Owned, ShardLedger
 from ssgovern.wire.codec import instance_from_wire
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.records import APPLY_VERSION
+from ssgovern_sim.judges.ledger import LedgerEntry, Owned, ShardLedger
 
 SESSIONS = st.sampled_from(["s", "t", "u"])
 IDS = st.sampled_from(["a", "b", "c", "d"])

@@ -22,7 +22,7 @@ from ssgovern.core.storage.reader import SegmentReader, find_segments, segment_n
 from ssgovern.core.storage.snapshot import encode_snapshot, snapshot_name
 from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import LogPosition
-from ssgovern.sim.world.disk import DiskImage, SimDisk
+from ssgovern_sim.world.disk import DiskImage, SimDisk
 
 IDENTITY = b"0123456789abcdef"
 SALT = salt_of(IDENTITY)

@@ -9,8 +9,8 @@ import asyncio
 import sys
 from typing import cast
 
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 NAMES = ("n0", "n1", "n2")
 PORT = 7000

@@ -9,10 +9,10 @@ from typing import Any, TypeVar
 from support.peers import Post, identity_of
 
 from ssgovern.model import NodeId
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.transport.handshake import PeerIdentity
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 T = TypeVar("T")
 PORT = 7420

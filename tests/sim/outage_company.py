@@ -26,10 +26,10 @@ from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.http import open_http
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.process import serve_protocols
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 PORTS = {"http": 7421, "nacos": 8848, "eureka": 8761, "consul": 8500, "zookeeper": 2181}
 ZONES = ("east", "west", "north")

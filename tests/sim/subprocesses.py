@@ -24,7 +24,7 @@ def subprocess_outputs(*arguments: str) -> list[str]:
 def subprocess_digests(*arguments: str) -> list[str]:
     """Run a simulation in two such processes; return the digest of each run."""
     found = []
-    for output in subprocess_outputs("-m", "ssgovern.sim", *arguments):
+    for output in subprocess_outputs("-m", "ssgovern_sim", *arguments):
         [line] = [line for line in output.splitlines() if line.startswith("digest ")]
         found.append(line.removeprefix("digest "))
     return found

@@ -27,9 +27,9 @@ from ssgovern.sdk.transactions import barrier
 from ssgovern.sdk.transactions.barrier_table import ending
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.initiating import Initiator
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 SETTINGS = {"transactions.ids_kept_days": "0.0001"}
 VAULTS = ("east", "west")

@@ -15,10 +15,10 @@ from ssgovern.capabilities.checks.service import CheckService
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 NODES = (1, 2, 3)
 SEEDS = "n1:7420,n2:7420,n3:7420"

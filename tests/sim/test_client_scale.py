@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.sim.cores.client_scale import (
+from ssgovern_sim.cores.client_scale import (
     ClientLoads,
     client_map,
     count_loads,

@@ -17,15 +17,15 @@ from ssgovern.core.registry.state import ShardState
 from ssgovern.model import LogPosition, NodeId, ServiceKey, SessionId, ShardId, shard_of
 from ssgovern.server.components import make_part
 from ssgovern.server.node.node import Node
-from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
-from ssgovern.sim.cluster.scenario import draw_cluster
-from ssgovern.sim.cluster.taps import ClusterTaps
-from ssgovern.sim.taps import Taps
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import log_pb2, native_pb2
 from ssgovern.wire.records import decode_record, encode_record
+from ssgovern_sim.cluster.checkers import ClusterChecker, NodeWatch
+from ssgovern_sim.cluster.scenario import draw_cluster
+from ssgovern_sim.cluster.taps import ClusterTaps
+from ssgovern_sim.taps import Taps
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 KEY = ServiceKey("default", "default", "orders")
 SHARD = ShardId(shard_of(*KEY))

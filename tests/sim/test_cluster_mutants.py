@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from seed_search import SeedSearch
 
-from ssgovern.sim.cluster.harness import simulate_cluster, simulate_plot
-from ssgovern.sim.cluster.mutants import CLUSTER_MUTANTS
-from ssgovern.sim.cluster.plots import PLOTS
+from ssgovern_sim.cluster.harness import simulate_cluster, simulate_plot
+from ssgovern_sim.cluster.mutants import CLUSTER_MUTANTS
+from ssgovern_sim.cluster.plots import PLOTS
 
 # The invariant that each bug's plot violates. It may take several role assignments to show.
 BY_PLOTS = {

@@ -9,9 +9,9 @@ from dataclasses import replace
 import pytest
 
 from ssgovern.errors import SsGovernError
-from ssgovern.sim.cluster.checkers import ClusterChecker, NodeWatch
-from ssgovern.sim.cluster.nemesis import ClusterNemesis
-from ssgovern.sim.cluster.scenario import (
+from ssgovern_sim.cluster.checkers import ClusterChecker, NodeWatch
+from ssgovern_sim.cluster.nemesis import ClusterNemesis
+from ssgovern_sim.cluster.scenario import (
     ADMIN_FAULTS,
     FAULTS,
     FILTER_FAULTS,
@@ -21,9 +21,9 @@ from ssgovern.sim.cluster.scenario import (
     ClusterScenario,
     draw_cluster,
 )
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 async def _idle(runtime: SimRuntime) -> None:

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from ssgovern.model import slots
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.cluster.harness import simulate_cluster
-from ssgovern.sim.result import Result
-from ssgovern.sim.swarm import Totals
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.cluster.harness import simulate_cluster
+from ssgovern_sim.result import Result
+from ssgovern_sim.swarm import Totals
 
 # A seed's run changes whenever the simulator's random draws do, so bugs found by older seeds are
 # guarded by unit tests instead.
@@ -25,7 +25,7 @@ REGRESSIONS = {
 def _checked(result: Result, mode: str) -> Result:
     assert result.is_clean, (
         f"{result.violations}\n{result.scenario}\n"
-        f"again: python -m ssgovern.sim --{mode} --seed {result.seed} --trace"
+        f"again: python -m ssgovern_sim --{mode} --seed {result.seed} --trace"
     )
     return result
 

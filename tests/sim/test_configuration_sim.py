@@ -11,8 +11,8 @@ from ssgovern.capabilities.configuration.releasing.preparing import PreparedItem
 from ssgovern.model import LogPosition, Outcome
 from ssgovern.sdk.configuration import following
 from ssgovern.sdk.configuration.config import Config
-from ssgovern.sim.cluster.harness import simulate_cluster
 from ssgovern.wire.pb import configuration_pb2 as pb
+from ssgovern_sim.cluster.harness import simulate_cluster
 
 _TWO_PUBLISHERS = (8, 9, 10, 18, 17, 2, 20, 22)
 """Seeds whose publishers can collide, the cheapest first."""

@@ -15,12 +15,12 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import NodeId
-from ssgovern.sim.control.mutants import GapIgnored, GrantsWhileFencing, StallIsSilence
-from ssgovern.sim.control.nodes import ControlNode
-from ssgovern.sim.control.walk import ControlWorld, address_of
-from ssgovern.sim.cores.walks import ViolationError
-from ssgovern.sim.world.process import Process
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.control.mutants import GapIgnored, GrantsWhileFencing, StallIsSilence
+from ssgovern_sim.control.nodes import ControlNode
+from ssgovern_sim.control.walk import ControlWorld, address_of
+from ssgovern_sim.cores.walks import ViolationError
+from ssgovern_sim.world.process import Process
 
 
 def settled(node_type: type[ControlNode] = ControlNode) -> ControlWorld:

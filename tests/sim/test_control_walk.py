@@ -6,7 +6,7 @@ import pytest
 from seed_search import SeedSearch
 from walk_checks import check_clean, check_finds, check_visits
 
-from ssgovern.sim.control.walk import WALKS
+from ssgovern_sim.control.walk import WALKS
 
 
 def test_walks_find_nothing() -> None:

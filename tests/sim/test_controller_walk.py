@@ -7,7 +7,7 @@ from seed_search import SeedSearch
 from support.marks import sampled
 from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
-from ssgovern.sim.cores.controller_walk import WALKS
+from ssgovern_sim.cores.controller_walk import WALKS
 
 WALKS_TO_FIND = {
     "balance-ignored": 20,

@@ -22,11 +22,11 @@ from ssgovern.sdk.client.following.subscription import Subscription
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.node import Node
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.cluster.scenario import scripted_cluster
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.cluster.scenario import scripted_cluster
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 pytestmark = pytest.mark.slow
 

@@ -23,10 +23,10 @@ from ssgovern.server.api.foreign.topic_cache import (
 )
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import model_pb2
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 NODES = (1, 2, 3, 4)
 KEYS = [ServiceKey("default", "default", f"s{number}") for number in range(6)]

@@ -23,9 +23,9 @@ from ssgovern.sdk.client.connecting.nodes import Nodes
 from ssgovern.sdk.client.following.watches import REBALANCE_LAST_S
 from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.server.api.native.server import NativeServer
-from ssgovern.sim.taps import Taps
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.tcp import Endpoint
+from ssgovern_sim.taps import Taps
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.tcp import Endpoint
 
 pytestmark = pytest.mark.slow
 

@@ -16,11 +16,11 @@ import pytest
 from ssgovern.model import NodeId, ServiceKey, shard_of
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.node.node import Node
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.cluster.scenario import scripted_cluster
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.cluster.scenario import scripted_cluster
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 PACE_S = 0.02
 SERVICES = [f"orders-{number}" for number in range(4)]

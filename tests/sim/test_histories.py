@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from ssgovern.model import ServiceKey
-from ssgovern.sim.judges.histories import Answer, Histories, RecordedRequest, describe
-from ssgovern.sim.judges.linearizability import Conclusion
+from ssgovern_sim.judges.histories import Answer, Histories, RecordedRequest, describe
+from ssgovern_sim.judges.linearizability import Conclusion
 
 KEY = ServiceKey("default", "default", "recorded")
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 PORT = 7420
 

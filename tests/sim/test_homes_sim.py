@@ -21,8 +21,8 @@ from ssgovern.sdk.client.connecting.links import IDLE_CLOSE_S
 from ssgovern.sdk.client.following.watch import ShardPattern
 from ssgovern.sdk.client.following.watches import REBALANCE_LAST_S
 from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sim.cluster import home_mutants as mutants
-from ssgovern.sim.taps import Taps
+from ssgovern_sim.cluster import home_mutants as mutants
+from ssgovern_sim.taps import Taps
 
 Scenario = Callable[[PolledCluster], Awaitable[None]]
 Mutant = Callable[[Taps], None]

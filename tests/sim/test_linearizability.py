@@ -7,7 +7,7 @@ import random
 
 import pytest
 
-from ssgovern.sim.judges.linearizability import Conclusion, Judgement, TimedOperation, judge
+from ssgovern_sim.judges.linearizability import Conclusion, Judgement, TimedOperation, judge
 
 State = int
 Request = tuple[str, int]

@@ -14,8 +14,6 @@ from support.peers import ASK, SECRET, TELL, identity_of
 
 from ssgovern.errors import ErrorCode, FencedError, PeerRefusedError
 from ssgovern.model import NodeId
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.transport import handshake
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.transport.handshake import PeerHello
@@ -31,6 +29,8 @@ from ssgovern.wire.frames import (
     encode_frame,
 )
 from ssgovern.wire.pb import native_pb2, peer_pb2
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 # --- rejected nodes ------------------------------------------------------------------------
 

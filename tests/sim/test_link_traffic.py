@@ -9,7 +9,7 @@ from support.peers import ASK, TELL, Answering
 
 from ssgovern import limits
 from ssgovern.errors import OverloadedError
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.world import World
 
 
 def test_a_node_that_does_not_read_costs_a_bounded_memory() -> None:

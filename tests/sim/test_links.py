@@ -23,11 +23,11 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import NodeId
-from ssgovern.sim.taps import Taps
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.transport.channel import Channel
 from ssgovern.wire.frames import MessageType
+from ssgovern_sim.taps import Taps
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 def test_two_nodes_that_dial_each_other_have_two_links() -> None:

@@ -23,9 +23,9 @@ from ssgovern.sdk.client.registry import connect
 from ssgovern.server.node.config.keys import ListenConfig, ServerConfig
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.session_driver import SessionDriver
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 CONFIG = ServerConfig(listen=ListenConfig(host="0.0.0.0", insecure=True))
 PORT = 7420

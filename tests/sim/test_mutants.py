@@ -9,11 +9,11 @@ from types import ModuleType
 import pytest
 from seed_search import SeedSearch
 
-from ssgovern.sim.cluster.harness import simulate_node
-from ssgovern.sim.cluster.mutants import CLUSTER_MUTANTS
-from ssgovern.sim.cluster.node_mutants import NODE_MUTANTS
-from ssgovern.sim.cluster.one_node import draw_one_node
-from ssgovern.sim.taps import Method, Taps
+from ssgovern_sim.cluster.harness import simulate_node
+from ssgovern_sim.cluster.mutants import CLUSTER_MUTANTS
+from ssgovern_sim.cluster.node_mutants import NODE_MUTANTS
+from ssgovern_sim.cluster.one_node import draw_one_node
+from ssgovern_sim.taps import Method, Taps
 
 _SEEDS = 100
 _SEEDS_OF_RARE_BUGS = {"retry_failed_sync": 300}

@@ -9,9 +9,9 @@ import pytest
 from support.pollers import PolledCluster, until, with_polled_cluster
 
 import ssgovern
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.admission import AdmissionRate
 from ssgovern.transport.overload import Shortage
+from ssgovern_sim.world.runtime import SimRuntime
 
 CLIENTS = 150
 WITHOUT_PROTECTION = {"protection.share": "1"}

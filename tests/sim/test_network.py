@@ -9,8 +9,8 @@ import socket
 import pytest
 from sim_actors import PORT, EchoLine, Line, Pair, forever, spawn
 
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 def test_latency_is_paid_in_each_direction() -> None:

@@ -12,7 +12,7 @@ from support.marks import sampled
 from walk_checks import check_clean, check_finds, check_visits
 
 from ssgovern.model import NodeId
-from ssgovern.sim.control.candidates import WALKS, CandidatesRun
+from ssgovern_sim.control.candidates import WALKS, CandidatesRun
 
 SEEDS_TO_FIND = {
     "ack-before-sync": 60,
@@ -53,7 +53,7 @@ def test_planted_bugs_are_found(name: str, search: SeedSearch) -> None:
 def test_a_seed_determines_the_run() -> None:
     """The same seeds give the same events in processes with different hash seeds."""
     program = (
-        "from ssgovern.sim.control.candidates import CandidatesRun\n"
+        "from ssgovern_sim.control.candidates import CandidatesRun\n"
         "print([(r.digest, sorted(r.counts.items())) "
         "for r in (CandidatesRun(s).play() for s in (3, 4))])"
     )

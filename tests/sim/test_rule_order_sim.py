@@ -25,10 +25,10 @@ from ssgovern.sdk.client.following import cache
 from ssgovern.sdk.rules.language.request import PlainRequest
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.disk import DiskImage
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.disk import DiskImage
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 pytestmark = pytest.mark.slow
 

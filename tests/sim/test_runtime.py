@@ -9,10 +9,10 @@ import pytest
 from sim_actors import forever
 
 from ssgovern.runtime import Runtime
-from ssgovern.sim.world.disk import PowerCut
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.disk import PowerCut
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 def runtime_of(process: Process) -> SimRuntime:

@@ -16,9 +16,9 @@ from support.simulated_nodes import run_node
 from ssgovern.protocols.seata import wire
 from ssgovern.protocols.seata.settings import SeataSettings
 from ssgovern.protocols.seata.wire import Type
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 NODES = (1, 2, 3)
 SETTINGS = {"seata.host": "0.0.0.0", "seata.port": "8091"}

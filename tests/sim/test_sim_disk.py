@@ -7,7 +7,7 @@ import random
 import pytest
 
 from ssgovern.runtime import SyncError
-from ssgovern.sim.world.disk import SECTOR_BYTES, DiskImage, PowerCut
+from ssgovern_sim.world.disk import SECTOR_BYTES, DiskImage, PowerCut
 
 MODES = list(PowerCut)
 CUTS = 200

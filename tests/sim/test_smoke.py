@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from ssgovern.sim.cluster.harness import simulate_node
+from ssgovern_sim.cluster.harness import simulate_node
 
 
 def test_a_short_run_finds_nothing() -> None:
@@ -23,7 +23,7 @@ def test_the_smoke_set_finds_nothing_and_sees_enough() -> None:
     for result in results:
         assert result.is_clean, (
             f"{result.violations}\n{result.scenario}\n"
-            f"again: python -m ssgovern.sim --end-early --seed {result.seed} --trace"
+            f"again: python -m ssgovern_sim --end-early --seed {result.seed} --trace"
         )
         assert result.faults
     assert sum(result.acknowledged for result in results) > 100

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from subprocesses import subprocess_digests
 
-from ssgovern.sim.cluster.harness import simulate_node
+from ssgovern_sim.cluster.harness import simulate_node
 
 
 @pytest.mark.slow

@@ -6,7 +6,7 @@ import pytest
 from seed_search import SeedSearch
 from walk_checks import check_clean, check_finds, check_seed_is_all, check_visits
 
-from ssgovern.sim.storage.fuzz import WALKS
+from ssgovern_sim.storage.fuzz import WALKS
 
 RUNS_TO_FIND = {
     "ack-before-sync": 50,

@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from ssgovern.sim.world.streams import RECEIVE_BUFFER_BYTES, ReceiveStream, SendStream, TcpSegment
+from ssgovern_sim.world.streams import RECEIVE_BUFFER_BYTES, ReceiveStream, SendStream, TcpSegment
 
 
 def segments_of(chunks: list[bytes]) -> list[TcpSegment]:

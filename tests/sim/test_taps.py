@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 import pytest
 
-from ssgovern.sim.taps import Taps, current_process
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.taps import Taps, current_process
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 class Counter:

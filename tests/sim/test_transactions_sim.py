@@ -8,8 +8,8 @@ from seed_search import SeedSearch
 from ssgovern.capabilities.transactions import progress
 from ssgovern.capabilities.transactions.log import FrozenTransactions, Transactions
 from ssgovern.capabilities.transactions.service import TransactionService
-from ssgovern.sim.cluster.harness import simulate_cluster
 from ssgovern.wire.pb import transactions_pb2 as pb
+from ssgovern_sim.cluster.harness import simulate_cluster
 
 _WITH_TRADERS = (4, 11, 13, 7)
 """Seeds that have traders, the cheapest first."""

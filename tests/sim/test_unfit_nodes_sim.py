@@ -16,10 +16,10 @@ from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
 from ssgovern.protocols.zookeeper import wire
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.disk import UNLIMITED
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.disk import UNLIMITED
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 pytestmark = pytest.mark.slow
 

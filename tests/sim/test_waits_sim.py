@@ -20,12 +20,12 @@ from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.model.topics import topic_of
 from ssgovern.sdk.client.operating.subscribers import Delivery
-from ssgovern.sim.cluster import wait_mutants as mutants
-from ssgovern.sim.cluster.harness import simulate_node
-from ssgovern.sim.cluster.mutants import ClusterMutant
-from ssgovern.sim.cluster.one_node import draw_one_node
-from ssgovern.sim.judges.delivery import ClientState, missed_clients
-from ssgovern.sim.taps import Taps
+from ssgovern_sim.cluster import wait_mutants as mutants
+from ssgovern_sim.cluster.harness import simulate_node
+from ssgovern_sim.cluster.mutants import ClusterMutant
+from ssgovern_sim.cluster.one_node import draw_one_node
+from ssgovern_sim.judges.delivery import ClientState, missed_clients
+from ssgovern_sim.taps import Taps
 
 Body = Callable[[PolledCluster], Awaitable[None]]
 Mutant = Callable[[Taps], None]

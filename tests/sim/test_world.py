@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 from sim_actors import call, forever, spawn
 
-from ssgovern.sim.world.process import Process
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.trace import TraceKind
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.process import Process
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.trace import TraceKind
+from ssgovern_sim.world.world import World
 
 
 def test_events_run_in_the_order_of_time_and_then_of_calls() -> None:

@@ -16,9 +16,9 @@ from ssgovern.protocols.zookeeper.wire import Code, Op
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.process import serve_protocols
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 NODES = (1, 2, 3)
 FOLDERS = [f"/services/s{number}" for number in range(4)]

@@ -9,7 +9,7 @@ from typing import Any
 from seed_search import SeedSearch
 from subprocesses import subprocess_outputs
 
-from ssgovern.sim.cores.walks import Walks
+from ssgovern_sim.cores.walks import Walks
 
 
 def check_clean(

@@ -13,7 +13,7 @@ from ssgovern.capabilities.configuration.commands.config import config
 from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 from support.nodes import config_of, run_world, serving
 
 Command = Callable[..., Awaitable[int]]

@@ -24,9 +24,9 @@ from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.server import ClusterCommand, ClusterStatus, NativeServer
 from ssgovern.server.components import make_part, with_entries
 from ssgovern.server.node.push_driver import PushDriver
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import log_pb2, native_pb2
 from ssgovern.wire.records import APPLY_VERSION, Record
+from ssgovern_sim.world.runtime import SimRuntime
 from support.builders import session_of
 from support.node_cores import Rig
 from support.nodes import Raw, run_world

@@ -30,12 +30,12 @@ from ssgovern.server.node.config.keys import (
 from ssgovern.server.node.node import Node, NodeReady
 from ssgovern.server.node.process import open_http, serve_protocols
 from ssgovern.server.service.node_tokens import NodeTokens
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Frame, FrameReader, Kind, MessageAssembler, MessageType
 from ssgovern.wire.frames import encode_frame as frame_of
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 from support.builders import ORDERS, instance, secret_of, session_of
 
 M = TypeVar("M", bound=Message)

@@ -16,9 +16,9 @@ import ssgovern
 from ssgovern.capabilities.polling.bodies import PolledChanges
 from ssgovern.model import ServiceKey, shard_of
 from ssgovern.server.node.node import Node
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 from support.clusters import is_whole, until_status
 from support.simulated_nodes import ADDRESSES, run_node
 

@@ -12,8 +12,8 @@ import ssgovern
 from ssgovern import Refused, Step
 from ssgovern.capabilities.transactions.service import TransactionService
 from ssgovern.capabilities.transactions.settings import TransactionsSettings
-from ssgovern.sim.world.machine import Machine
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.machine import Machine
+from ssgovern_sim.world.runtime import SimRuntime
 from support.nodes import config_of, run_world, serving
 
 

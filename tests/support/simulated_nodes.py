@@ -8,7 +8,7 @@ from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.http import open_http
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.process import serve_protocols
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 ADDRESSES = "n1:7420,n2:7420,n3:7420"
 

@@ -1,7 +1,7 @@
 """Interfaces to the environment: disk, randomness, wall clock and failpoints.
 
 They are injected, so the same code runs on a real machine (`ssgovern.runtime.real`) and in the
-deterministic simulator (`ssgovern.sim`). Monotonic time and the network come from the running
+deterministic simulator (`ssgovern_sim`). Monotonic time and the network come from the running
 asyncio loop, which the simulator also replaces.
 """
 

@@ -92,4 +92,4 @@ print(*{name.split(".")[1] for name in sys.modules if name.startswith("ssgovern.
     folders = subprocess.check_output([sys.executable, "-c", program], env=site.env, text=True)
     servers = {"server", "core", "collector", "gateway", "capabilities", "protocols", "bridges"}
     assert "sdk" in folders.split()
-    assert not {*servers, "cli", "sim"} & set(folders.split())
+    assert not {*servers, "cli"} & set(folders.split())

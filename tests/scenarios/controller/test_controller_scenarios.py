@@ -27,7 +27,7 @@ from ssgovern.core.controller.safety import Decision
 from ssgovern.core.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
-from ssgovern.sim.cores.controller_scale import TameCluster
+from ssgovern_sim.cores.controller_scale import TameCluster
 
 
 class LoggedCluster(TameCluster):

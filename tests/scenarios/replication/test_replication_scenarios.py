@@ -31,14 +31,14 @@ from ssgovern.core.replication.messages import (
 )
 from ssgovern.core.replication.replicated import ReplicatedPrimary, ReplicationSettings
 from ssgovern.model import NodeId
-from ssgovern.sim.cores.replication_controller import (
+from ssgovern_sim.cores.replication_controller import (
     CONTROLLER,
     HeldParcel,
     ModelController,
     Parcel,
     RunParcel,
 )
-from ssgovern.sim.cores.replication_model import CommitHistory, Cores, ModelCluster
+from ssgovern_sim.cores.replication_model import CommitHistory, Cores, ModelCluster
 
 PARCELS_MAX = 5_000
 

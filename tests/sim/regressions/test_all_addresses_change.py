@@ -10,9 +10,9 @@ from support.clusters import is_whole, until_status
 from support.simulated_nodes import run_node
 
 import ssgovern
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 @pytest.mark.slow

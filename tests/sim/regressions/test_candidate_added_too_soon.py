@@ -12,9 +12,9 @@ from support.simulated_nodes import ADDRESSES, run_node
 import ssgovern
 from ssgovern.server.node.membership.data_loss import DataLoss
 from ssgovern.server.node.offline.markers import Damaged, write_damaged
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 @pytest.mark.slow

@@ -16,9 +16,9 @@ from ssgovern.server.components import make_part
 from ssgovern.server.node.offline.backup import BestCopies, write_states
 from ssgovern.server.node.offline.backup_access import AccessFound
 from ssgovern.server.node.offline.restore import restore_backup
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 SHARDS = 64
 

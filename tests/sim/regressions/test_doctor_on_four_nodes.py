@@ -12,9 +12,9 @@ import ssgovern
 from ssgovern.capabilities.registry import doctor
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.server.health.findings import Finding
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 @pytest.mark.slow

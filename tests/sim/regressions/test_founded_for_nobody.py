@@ -13,8 +13,8 @@ from ssgovern.server.node.config.keys import (
 )
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.shards.recovery import StartProgress
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 CANDIDATES = "1@n1:7420,2@n2:7420,3@n3:7420"
 HASH = "0123456789:" + "ab" * 32

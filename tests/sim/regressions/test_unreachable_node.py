@@ -13,9 +13,9 @@ from support.simulated_nodes import ADDRESSES, run_node
 
 import ssgovern
 from ssgovern.sdk.client.values import ClusterStatus
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 pytestmark = pytest.mark.slow
 

@@ -25,8 +25,8 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition
 from ssgovern.sdk.client.values import ShardPiece
-from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.disk import DiskImage, SimDisk
 
 if TYPE_CHECKING:
     from ssgovern.sdk.client.registry import Registry

@@ -10,7 +10,7 @@ from click.testing import CliRunner
 
 from ssgovern.cli.app import app
 from ssgovern.core.storage import LogEntry, Wal, cut_record, epoch_promise
-from ssgovern.sim.world.disk import DiskImage, SimDisk
+from ssgovern_sim.world.disk import DiskImage, SimDisk
 
 
 async def at_once(operation: str) -> None:

@@ -20,7 +20,7 @@ from ssgovern.collector.ingest.deliveries import TelemetryDelivery
 from ssgovern.collector.intake import Intake
 from ssgovern.collector.priority import QueryPriority
 from ssgovern.runtime.tasks import cancelled
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.world import World
 
 
 class Connection(asyncio.Protocol):

@@ -44,10 +44,10 @@ from ssgovern.server.service.access import Principal
 from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
-from ssgovern.sim.cluster.few_shards import few_shards
-from ssgovern.sim.plans import with_knobs
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.cluster.few_shards import few_shards
+from ssgovern_sim.plans import with_knobs
 
 SHARDS = 8
 NODE = NodeId(1)

@@ -10,9 +10,9 @@ from random_histories import play
 
 from ssgovern import compiled
 from ssgovern.core.registry.state import ShardState
-from ssgovern.sim.bypassed import BYPASSED
-from ssgovern.sim.cluster.harness import simulate_cluster, simulate_node
-from ssgovern.sim.taps import Taps
+from ssgovern_sim.bypassed import BYPASSED
+from ssgovern_sim.cluster.harness import simulate_cluster, simulate_node
+from ssgovern_sim.taps import Taps
 
 pytestmark = pytest.mark.usefixtures("twins")
 

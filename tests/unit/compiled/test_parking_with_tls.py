@@ -18,10 +18,10 @@ from support.certificates import Papers
 from test_socket_twins import PortNode, request, until
 
 from ssgovern import limits
-from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.transport.tls import TlsListener
 from ssgovern.wire.frames import HEARTBEAT_PUSH, FrameReader, MessageType
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.cluster.few_shards import few_shards
 
 pytestmark = pytest.mark.skipif(not hasattr(select, "epoll"), reason="parking needs Linux")
 

@@ -21,9 +21,9 @@ from ssgovern.core.registry.entries import Service
 from ssgovern.core.registry.topics import TopicChange
 from ssgovern.model import ORIGIN
 from ssgovern.server.api.native.connection import NativeConnection
-from ssgovern.sim.cluster.few_shards import few_shards
 from ssgovern.wire.frames import HEARTBEAT_PUSH, FrameReader, Kind, MessageType, encode_frame
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.cluster.few_shards import few_shards
 
 pytestmark = pytest.mark.skipif(not hasattr(select, "epoll"), reason="parking needs Linux")
 

@@ -9,7 +9,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.world import World
 
 
 @pytest.fixture

@@ -14,12 +14,12 @@ import uvloop
 from support.waiting import until
 
 from ssgovern.sdk.client.connecting.links import OVERLOADED_REDIAL_MOST_S
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.transport.admission import Admission, AdmissionRate, PortGate, Refusal
 from ssgovern.transport.listening import listen
 from ssgovern.transport.overload import OverloadReport
 from ssgovern.transport.priority import Priority
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 def admitted(rate: AdmissionRate, *, is_behind: bool) -> int:

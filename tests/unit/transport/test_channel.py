@@ -18,12 +18,12 @@ from ssgovern.errors import (
     RemoteProtocolError,
     UnavailableError,
 )
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.transport.channel import Channel, ConnectionLostError, open_channel
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.wire.codec import encode, error_to_wire
 from ssgovern.wire.frames import FLAG_MORE, Frame, Kind, MessageType, encode_frame
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 GET = MessageType.GET
 

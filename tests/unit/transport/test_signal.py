@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.transport.signal import Signal
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 def test_a_waiter_is_woken_or_times_out() -> None:

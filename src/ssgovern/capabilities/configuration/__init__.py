@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.configuration.review.doctor
     import ssgovern.capabilities.configuration.service
     import ssgovern.capabilities.configuration.settings
-    import ssgovern.capabilities.configuration.simulated
 
     here = ssgovern.capabilities.configuration
 else:
@@ -39,7 +38,6 @@ def _describe() -> Capability[here.service.ConfigService, here.settings.Configur
         metrics=lambda: here.metrics.families,
         facts=lambda: here.service.ConfigService.add_facts,
         console=lambda: here.console.CONSOLE,
-        simulated=lambda: here.simulated.JUDGED,
         service=lambda: here.service.ConfigService,
         run=lambda: here.lifecycle.run,
         operations=lambda: here.native.OPERATIONS,

@@ -16,7 +16,6 @@ if TYPE_CHECKING:
     import ssgovern.capabilities.transactions.native
     import ssgovern.capabilities.transactions.service
     import ssgovern.capabilities.transactions.settings
-    import ssgovern.capabilities.transactions.simulated
 
     here = ssgovern.capabilities.transactions
 else:
@@ -52,7 +51,6 @@ def _describe() -> Capability[here.service.TransactionService, here.settings.Tra
                 "List distributed transactions, and resolve stuck ones.",
             ),
         },
-        simulated=lambda: here.simulated.JUDGED,
     )
 
 

@@ -19,8 +19,6 @@ from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import SessionId, shard_of
 from ssgovern.sdk.client.registering.registrar import LeaseGrant, Registrar
 from ssgovern.server.node.config.load import load_config
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import log_pb2, model_pb2, native_pb2
 from ssgovern.wire.pb.model_pb2 import (
     CHECK_KIND_TCP,
@@ -28,6 +26,8 @@ from ssgovern.wire.pb.model_pb2 import (
     CHECK_STATE_PASSING,
     CHECK_STATE_WARNING,
 )
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 def ttl(seconds: int = 5, **fields: Any) -> model_pb2.Check:

@@ -13,7 +13,7 @@ from support.waiting import until
 
 import ssgovern
 from ssgovern import Registry
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 ITEM = "app.yaml"
 

@@ -14,8 +14,8 @@ from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.configuration import limits
 from ssgovern.sdk.configuration.release_publisher import ReleasePublisher, ToRelease
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import configuration_pb2 as pb
+from ssgovern_sim.world.runtime import SimRuntime
 
 NAMES = ("shop/a.json", "shop/b.json", "shop/c.json")
 

@@ -28,7 +28,7 @@ from ssgovern.model import ServiceKey, shard_of
 from ssgovern.model.topics import topic_of
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.configuration import limits as config_limits
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 SETTINGS = {
     "type": "object",

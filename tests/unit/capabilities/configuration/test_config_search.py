@@ -9,7 +9,7 @@ import ssgovern
 from ssgovern.capabilities.configuration.content.searching import SearchMatch, find
 from ssgovern.errors import LimitExceededError
 from ssgovern.sdk.configuration import limits
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from test_configuring import Settings, connect
 
 from ssgovern import Audience, Registry
 from ssgovern.cli.services.drain import missing
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 ITEM = "app.toml"
 FOLLOW = {

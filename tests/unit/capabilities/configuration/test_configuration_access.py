@@ -15,11 +15,11 @@ from support.nodes import RefusedError, Stage, config_of, run_world, serving
 import ssgovern
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey, shard_of
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import access_pb2, configuration_pb2, native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 @asynccontextmanager

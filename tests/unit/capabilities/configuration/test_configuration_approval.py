@@ -17,8 +17,8 @@ from ssgovern.errors import (
     RevisionConflictError,
 )
 from ssgovern.sdk.configuration import limits
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2, native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 def connect(

@@ -15,8 +15,8 @@ from ssgovern.errors import InvalidArgumentError, NotFoundError, PermissionDenie
 from ssgovern.model import ServiceKey
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2, native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 CLEAR = "password-in-clear"
 ITEM = "/api/v1/namespaces/prod/config/default/db"

@@ -22,8 +22,8 @@ from ssgovern.errors import (
 )
 from ssgovern.sdk.configuration import limits
 from ssgovern.server.node.config.keys import ServerConfig
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import access_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 OLD, NEW = "0a" * 32, "0b" * 32
 SECRET = "the-password-of-orders"

@@ -22,12 +22,12 @@ from ssgovern.errors import (
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.sdk.configuration.audience import AudienceIdentity, is_in
-from ssgovern.sim.world import streams
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.capability import request_to
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import configuration_pb2
+from ssgovern_sim.world import streams
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 @dataclass(frozen=True)

@@ -23,10 +23,10 @@ from ssgovern.errors import (
 from ssgovern.model import LogPosition
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import access_pb2, model_pb2, native_pb2
 from ssgovern.wire.pb import configuration_pb2 as pb
+from ssgovern_sim.world.runtime import SimRuntime
 
 KEPT = pb.ConfigClosedKept(proposals=2, age_ms=1_000)
 

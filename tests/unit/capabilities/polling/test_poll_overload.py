@@ -7,7 +7,7 @@ from functools import partial
 
 from support.pollers import PolledCluster, Poller, ask, until, with_polled_cluster
 
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 async def _now_s() -> float:

@@ -25,7 +25,7 @@ from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.rules.enforcers.reports import ENFORCERS, gaps_of, reported_by
 from ssgovern.sdk.rules.language.fields import declared_fields, field_at
 from ssgovern.sdk.rules.language.values import Field, duration
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 SPLIT = "split: [{to: {v: 1}, weight: 1}, {to: {v: 2}, weight: 1}]"
 CASES = [

@@ -33,10 +33,10 @@ from ssgovern.sdk.configuration.review import reviewed
 from ssgovern.sdk.configuration.values import Audience
 from ssgovern.sdk.rules.language.model import RuleSet
 from ssgovern.server.service import push
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.worker_queue import WorkerQueue
 from ssgovern.wire.pb import native_pb2
 from ssgovern.wire.pb.configuration_pb2 import ReviewConfigRequest
+from ssgovern_sim.world.runtime import SimRuntime
 
 ORDERS = ServiceKey("default", "default", "orders")
 ITEM = "@orders/ssg-rules.route.yaml"

@@ -23,8 +23,8 @@ from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.transactions import limits
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.worker import Worker
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import transactions_pb2 as pb
+from ssgovern_sim.world.runtime import SimRuntime
 
 STEPS = [("stock", b"1"), ("money", b"2"), ("mail", b"3")]
 ALL = ("stock", "money", "mail")

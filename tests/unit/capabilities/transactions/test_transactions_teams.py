@@ -13,7 +13,7 @@ from support.transacting import coordinator_of
 import ssgovern
 from ssgovern import PermissionDeniedError, Step
 from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 Body = Callable[[ssgovern.Registry, ssgovern.Registry, list[str]], Awaitable[None]]
 

@@ -8,7 +8,7 @@ import pytest
 from tame import MakeCluster
 
 from ssgovern.core.controller.state import ClusterSettings
-from ssgovern.sim.cores.controller_scale import TameCluster
+from ssgovern_sim.cores.controller_scale import TameCluster
 
 
 @pytest.fixture

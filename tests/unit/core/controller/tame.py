@@ -4,6 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from ssgovern.sim.cores.controller_scale import TameCluster
+from ssgovern_sim.cores.controller_scale import TameCluster
 
 MakeCluster = Callable[..., TameCluster]

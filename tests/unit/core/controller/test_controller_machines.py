@@ -11,7 +11,7 @@ from ssgovern.core.controller.requests import Leave
 from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import NodeId
-from ssgovern.sim.cores.controller_scale import TameCluster
+from ssgovern_sim.cores.controller_scale import TameCluster
 
 
 def start(cluster: TameCluster, **machines: range) -> None:

@@ -22,7 +22,7 @@ from ssgovern.core.controller.rows import NOBODY
 from ssgovern.core.controller.state import ClusterSettings
 from ssgovern.errors import OverloadedError
 from ssgovern.model import SHARDS, NodeId, ShardId
-from ssgovern.sim.cores.controller_scale import TameCluster
+from ssgovern_sim.cores.controller_scale import TameCluster
 
 
 def nodes_of(sizes: dict[str, int]) -> dict[str, list[NodeId]]:

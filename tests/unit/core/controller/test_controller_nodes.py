@@ -31,10 +31,10 @@ from ssgovern.errors import (
 from ssgovern.model import NodeId, ShardId
 from ssgovern.server.health.causes import rejections
 from ssgovern.server.health.wording import WORDING
-from ssgovern.sim.cores.controller_scale import CLUSTER, TameCluster, decide_one
 from ssgovern.transport.refusals import Refusals
 from ssgovern.wire.pb.health_pb2 import MachineFacts, NodeFacts
 from ssgovern.wire.records import APPLY_VERSION
+from ssgovern_sim.cores.controller_scale import CLUSTER, TameCluster, decide_one
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 

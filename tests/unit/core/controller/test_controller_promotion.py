@@ -23,7 +23,7 @@ from ssgovern.core.controller.settings import check_settings
 from ssgovern.core.controller.state import ClusterSettings, ClusterState
 from ssgovern.errors import FencedError, InvalidArgumentError
 from ssgovern.model import LogPosition, NodeId, ShardAssignment, ShardId, ShardMap
-from ssgovern.sim.cores.controller_scale import TameCluster
+from ssgovern_sim.cores.controller_scale import TameCluster
 
 A, B, C = NodeId(1), NodeId(2), NodeId(3)
 S0 = ShardId(0)

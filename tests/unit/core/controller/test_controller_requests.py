@@ -25,7 +25,7 @@ from ssgovern.core.controller.settings import FENCE_AFTER_MS_MIN
 from ssgovern.core.controller.state import ClusterSettings, NodeRegistered
 from ssgovern.errors import FencedError, InvalidArgumentError, NotFoundError
 from ssgovern.model import NodeId, ShardId
-from ssgovern.sim.cores.controller_scale import TameCluster
+from ssgovern_sim.cores.controller_scale import TameCluster
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 

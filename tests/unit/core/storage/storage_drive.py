@@ -6,7 +6,7 @@ from collections.abc import Coroutine
 from typing import Any, TypeVar
 
 from ssgovern.core.storage import LogEntry, Wal, WalRecord
-from ssgovern.sim.world.disk import DiskImage, SimDisk
+from ssgovern_sim.world.disk import DiskImage, SimDisk
 
 T = TypeVar("T")
 IDENTITY = b"0123456789abcdef"

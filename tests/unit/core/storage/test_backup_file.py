@@ -14,7 +14,7 @@ from ssgovern.core.storage.backup import AccessSaved, Backup, BackupWriter, Mani
 from ssgovern.core.storage.overlay import OverlayDisk
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError
 from ssgovern.model import LogPosition
-from ssgovern.sim.world.disk import DiskImage
+from ssgovern_sim.world.disk import DiskImage
 
 GOLDEN = Path(__file__).parent / "golden"
 ID = b"0123456789abcdef"

@@ -12,7 +12,7 @@ from ssgovern.core.storage.format import RECORD_HEADER_BYTES, SEGMENT_HEADER_BYT
 from ssgovern.core.storage.salvage import Salvage, salvage
 from ssgovern.core.storage.snapshot import write_snapshot
 from ssgovern.model import LogPosition
-from ssgovern.sim.world.disk import DiskImage
+from ssgovern_sim.world.disk import DiskImage
 
 SHARDS = 4
 

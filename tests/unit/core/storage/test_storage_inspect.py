@@ -9,7 +9,7 @@ from ssgovern.core.storage import epoch_promise
 from ssgovern.core.storage.format import SEGMENT_HEADER_BYTES
 from ssgovern.core.storage.inspect import EndSeen, LogEnding, RecordSeen, SegmentSeen, inspect_wal
 from ssgovern.errors import CorruptionError
-from ssgovern.sim.world.disk import DiskImage
+from ssgovern_sim.world.disk import DiskImage
 
 
 def log_of(image: DiskImage) -> None:

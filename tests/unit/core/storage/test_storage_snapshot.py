@@ -19,7 +19,7 @@ from ssgovern.core.storage.snapshot import (
 )
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, StorageFailedError
 from ssgovern.model import LogPosition
-from ssgovern.sim.world.disk import DiskImage, PowerCut
+from ssgovern_sim.world.disk import DiskImage, PowerCut
 
 GOLDEN = Path(__file__).parent / "golden" / "snapshot_v1.hex"
 LIST_GOLDEN = Path(__file__).parent / "golden" / "shards_v1.hex"

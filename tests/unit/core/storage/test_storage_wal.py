@@ -29,7 +29,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition
 from ssgovern.runtime import SyncError
-from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
+from ssgovern_sim.world.disk import DiskImage, PowerCut, SimDisk
 
 
 def cut_power(image: DiskImage, mode: PowerCut = PowerCut.ALL_LOST) -> None:

@@ -17,11 +17,11 @@ from stage import Stage
 import ssgovern
 from ssgovern.errors import OutcomeUnknownError, ShardMovedError, ShardUnavailableError
 from ssgovern.model import SHARDS, Pattern, ServiceKey, shard_of
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.wire.codec import encode, key_from_wire, key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_message
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 
 class Row:

@@ -9,8 +9,8 @@ from fake_node import FakeNode
 
 import ssgovern
 from ssgovern.model import Instance, ServiceKey
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 Program = Callable[[SimRuntime], Coroutine[Any, Any, object]]
 

@@ -14,9 +14,9 @@ from ssgovern.errors import (
     ShardUnavailableError,
     UnavailableError,
 )
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 def test_status_is_returned_as_frozen_values() -> None:

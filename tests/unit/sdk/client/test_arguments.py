@@ -13,7 +13,7 @@ import ssgovern
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client.connecting.addresses import Address, parse_addresses
 from ssgovern.sdk.client.connecting.credentials import token_of
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 Call = Callable[[Any], Coroutine[Any, Any, object]]
 

@@ -12,9 +12,9 @@ from hypothesis import strategies as st
 
 from ssgovern.errors import InvalidArgumentError, ShuttingDownError
 from ssgovern.sdk.client.operating.audit import AuditTail, _places, _text, merged
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 Entries = list[native_pb2.AuditEntry]
 

@@ -16,8 +16,8 @@ from ssgovern.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
+from ssgovern_sim.world.runtime import SimRuntime
 
 ORDERS = key("orders")
 

@@ -19,10 +19,10 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import shard_of
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Frame, MessageType
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 def test_a_dead_primary_is_latency_and_no_error() -> None:

@@ -20,8 +20,8 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import ServiceKey, shard_of
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
+from ssgovern_sim.world.runtime import SimRuntime
 
 # --- routes ------------------------------------------------------------------------------------
 

@@ -13,8 +13,8 @@ from support.waiting import now, until
 
 from ssgovern.errors import PermissionDeniedError, ShardMovedError
 from ssgovern.model import SHARDS, ServiceKey, shard_of
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
+from ssgovern_sim.world.runtime import SimRuntime
 
 ORDERS = key("orders")
 

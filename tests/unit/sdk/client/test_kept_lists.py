@@ -20,8 +20,8 @@ from ssgovern.model import LogPosition, Pattern
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.following.cache import Cache, CachedList, encode_list, parse_list
 from ssgovern.sdk.client.following.view import ServiceView
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import instance_to_wire
+from ssgovern_sim.world.runtime import SimRuntime
 
 ORDERS = key("orders")
 

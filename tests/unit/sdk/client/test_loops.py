@@ -14,7 +14,7 @@ from fake_node import FakeConnection, FakeNode
 
 import ssgovern
 from ssgovern.errors import ClosedError
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 @pytest.mark.parametrize("is_reversed", [False, True])

@@ -16,8 +16,8 @@ from ssgovern.errors import (
     SsGovernError,
     UnavailableError,
 )
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 def test_a_cancelled_close_leaves_nobody_waiting() -> None:

@@ -11,7 +11,7 @@ from support.waiting import now
 
 import ssgovern
 from ssgovern.model import NodeId
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 ORDERS = key("orders")
 

@@ -11,9 +11,9 @@ from support.waiting import until
 
 from ssgovern.errors import OverloadedError
 from ssgovern.model.hosts import is_loopback
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.transport.channel import Channel
 from ssgovern.wire.frames import MessageType
+from ssgovern_sim.world.runtime import SimRuntime
 
 ORDERS = key("orders")
 

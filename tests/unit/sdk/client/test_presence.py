@@ -14,9 +14,9 @@ from ssgovern.sdk.client.registering import stop_pause
 from ssgovern.sdk.client.registering.presence import Place, Presence
 from ssgovern.sdk.client.registering.stop_pause import GRACE_PERIOD
 from ssgovern.sdk.client.registry import Registry
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 def test_a_place_has_every_argument_of_register() -> None:

@@ -23,10 +23,10 @@ from ssgovern.errors import (
 from ssgovern.model import Instance, LogPosition, ServiceKey, shard_of
 from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import error_to_wire, instance_to_wire, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 LEASE = LeaseGrant(secret_of("lease"), 4000)
 OTHER = LeaseGrant(secret_of("other"), 4000)

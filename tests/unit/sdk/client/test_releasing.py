@@ -11,8 +11,8 @@ from stage import Stage, connect, instance, key
 
 from ssgovern import Status
 from ssgovern.errors import NotFoundError, NotOwnerError, UnavailableError
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 def test_a_node_that_never_answers_costs_no_more_than_the_time_given() -> None:

@@ -14,7 +14,7 @@ from ssgovern.errors import ShuttingDownError
 from ssgovern.model import Instance, Pattern, Reach, ServiceKey, shard_of
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.remote_changes import RemoteChanges
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 PAY = [key("pay-1"), key("pay-2")]
 ALL = Pattern("test", "default", "")

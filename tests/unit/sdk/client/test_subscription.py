@@ -20,9 +20,9 @@ from ssgovern.errors import (
     UnauthenticatedError,
     UnavailableError,
 )
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 ORDERS = key("orders")
 

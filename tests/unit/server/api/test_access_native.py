@@ -27,10 +27,10 @@ from ssgovern.sdk.client.operating.access import TokenUses, merged_uses
 from ssgovern.server.api.native.access import GUARDS, guarded
 from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.service.access import token_hash
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import access_pb2, model_pb2, native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 CART = ServiceKey("prod", "default", "shop-cart")
 

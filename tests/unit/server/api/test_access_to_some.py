@@ -20,10 +20,10 @@ from ssgovern.core.controller.access import AccessState, Grant, Role, Token, Use
 from ssgovern.errors import ErrorCode
 from ssgovern.model import ServiceKey
 from ssgovern.server.service.access import Access
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 ALL = native_pb2.Pattern(namespace="prod", group="default")
 MANY = {

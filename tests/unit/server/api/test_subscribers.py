@@ -11,10 +11,10 @@ from support.nodes import Stage, simulate
 import ssgovern
 from ssgovern.errors import ErrorCode
 from ssgovern.model import Status
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
 from ssgovern.wire.pb import applied_pb2, native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 def connect(stage: Stage, name: str) -> ssgovern.Registry:

@@ -18,10 +18,10 @@ from ssgovern.model.topics import topic_of
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.app import HttpApp
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import access_pb2, native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 NAME = SILENCES.service
 RIGHTS = ["read", "config-read", "config-read-secret", "config-publish", "config-approve"]

@@ -18,8 +18,8 @@ from ssgovern.model import SHARDS, NodeId, ShardId
 from ssgovern.server.node.membership import identity as identities
 from ssgovern.server.node.membership.identity import Identity
 from ssgovern.server.node.shards.recovery import RecoveredShards, recover
-from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
 from ssgovern.wire.codec import encode
+from ssgovern_sim.world.disk import DiskImage, PowerCut, SimDisk
 
 T = TypeVar("T")
 DATA = "/data"

@@ -15,8 +15,8 @@ from ssgovern.errors import NotFoundError
 from ssgovern.server.node.access.audit_log import AuditLog
 from ssgovern.server.service.access import Principal
 from ssgovern.server.service.audit import Audit
-from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.disk import DiskImage, SimDisk
 
 FILE = "audit.jsonl"
 ANN = Principal("ann", "user ann")

@@ -11,8 +11,8 @@ from ssgovern.server.node.access import audit_log
 from ssgovern.server.node.access.audit_log import AuditLog
 from ssgovern.server.service.access import Principal
 from ssgovern.server.service.audit import Audit
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 ANN = Principal("ann", "user:ann")
 

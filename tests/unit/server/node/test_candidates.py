@@ -11,8 +11,8 @@ from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError
 from ssgovern.model import NodeId
 from ssgovern.server.node.candidate.commands import AddCandidate, RemoveCandidate
 from ssgovern.server.node.candidate.voters import change_candidates
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 ME, NEW = NodeId(1), NodeId(4)
 

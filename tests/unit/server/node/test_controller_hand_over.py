@@ -30,8 +30,8 @@ from ssgovern.errors import (
 from ssgovern.model import NodeId
 from ssgovern.server.node.candidate.controller_driver import ControllerDriver
 from ssgovern.server.node.membership.metadata import Metadata
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 ME = NodeId(1)
 

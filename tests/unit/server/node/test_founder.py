@@ -17,8 +17,8 @@ from ssgovern.server.node.candidate.founder import Founder
 from ssgovern.server.node.candidate.founding import Claim
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.membership.metadata import Metadata
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.records import APPLY_VERSION
+from ssgovern_sim.world.runtime import SimRuntime
 
 ME = NodeId(1)
 

@@ -22,8 +22,8 @@ from ssgovern.server.node.membership.identity import (
     load_or_create,
     without_replaced,
 )
-from ssgovern.sim.world.disk import DiskImage, PowerCut, SimDisk
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.disk import DiskImage, PowerCut, SimDisk
+from ssgovern_sim.world.runtime import SimRuntime
 
 DATA = "/data"
 

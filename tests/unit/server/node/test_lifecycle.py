@@ -101,6 +101,6 @@ for each in found:
     output = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=120)
     assert {name.removeprefix("ssgovern.") for name in output.split()} == {
         *("version", "errors", "components", "capability"),
-        *("capabilities", "protocols", "bridges", "server", "cli", "sim"),
-        *("server.components", "cli.components", "sim.components"),
+        *("capabilities", "protocols", "bridges", "server", "cli"),
+        *("server.components", "cli.components"),
     }

@@ -23,8 +23,8 @@ from ssgovern.errors import (
 )
 from ssgovern.model import NodeId, Outcome, ShardId
 from ssgovern.server.node.shards.log_driver import LogDriver
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 ME = NodeId(1)
 SHARDS = 4

@@ -7,9 +7,9 @@ import asyncio
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.node.config.keys import ListenConfig, ServerConfig
 from ssgovern.server.node.node import Node
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.wire.pb import model_pb2
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 CONFIG = ServerConfig(
     listen=ListenConfig(host="0.0.0.0", insecure=True), durability="interval(1000ms)"

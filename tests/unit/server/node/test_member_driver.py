@@ -25,11 +25,11 @@ from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.server.node.membership.degraded import SlowNodeMonitor
 from ssgovern.server.node.membership.member_driver import MemberDriver
 from ssgovern.server.node.membership.metadata import Metadata
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.transport.handshake import PeerHello
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import peer_pb2
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 ME = NodeId(9)
 SEEDS = ("a:1", "b:1", "c:1")

@@ -35,8 +35,8 @@ from ssgovern.model import NodeId
 from ssgovern.server.node.candidate.raft_codec import decode_messages, encode_messages
 from ssgovern.server.node.candidate.raft_driver import SETTINGS, RaftDriver
 from ssgovern.server.node.candidate.raft_storage import RaftStorage
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 CLUSTER = b"test"
 ME = NodeId(1)

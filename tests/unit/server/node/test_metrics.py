@@ -167,7 +167,7 @@ def test_a_node_without_http_does_not_even_load_it() -> None:
         "ssgovern.server.api.http",
     )
     script = (
-        "import sys, ssgovern.server.node.process, ssgovern.sim.cluster.harness\n"
+        "import sys, ssgovern.server.node.process, ssgovern_sim.cluster.harness\n"
         f"print([name for name in {libraries!r} if name in sys.modules])"
     )
     done = subprocess.run(

@@ -13,10 +13,10 @@ from ssgovern.model import SHARDS
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node, NodeReady
 from ssgovern.server.node.shards.recovery import StartProgress
-from ssgovern.sim.world.disk import UNLIMITED
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
 from ssgovern.wire.frames import MessageType
+from ssgovern_sim.world.disk import UNLIMITED
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 DATA = "/data"
 

@@ -17,9 +17,9 @@ from ssgovern.model import LogPosition, Pattern, ServiceKey
 from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.node.push_driver import PushDriver
 from ssgovern.server.service.applied import Wait
-from ssgovern.sim.world.runtime import SimRuntime
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import native_pb2
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 class FakeServer:

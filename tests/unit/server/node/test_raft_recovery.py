@@ -28,7 +28,7 @@ from ssgovern.server.node.membership import identity as identities
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.server.node.offline.backup_access import AccessFound, latest_of, read_access
 from ssgovern.server.node.offline.raft_recovery import inspect_candidate, recover_alone
-from ssgovern.sim.cores.controller_scale import decide_one
+from ssgovern_sim.cores.controller_scale import decide_one
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 JUMP = limits.EPOCH_JUMP

@@ -14,8 +14,8 @@ from ssgovern.core.raft import HardState, RaftConfig, RaftEntry, RaftLog, Ready,
 from ssgovern.errors import ConfigError, CorruptionError, DiskFullError, StorageFailedError
 from ssgovern.model import NodeId
 from ssgovern.server.node.candidate.raft_storage import RaftStorage, Recovered
-from ssgovern.sim.control.candidates_mutants import MUTANTS
-from ssgovern.sim.world.disk import UNLIMITED, DiskImage, PowerCut, SimDisk
+from ssgovern_sim.control.candidates_mutants import MUTANTS
+from ssgovern_sim.world.disk import UNLIMITED, DiskImage, PowerCut, SimDisk
 
 IDENTITY = b"0123456789abcdef"
 FIRST = Snapshot(config=RaftConfig((NodeId(1), NodeId(2), NodeId(3))))

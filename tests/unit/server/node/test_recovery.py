@@ -19,8 +19,8 @@ from ssgovern.errors import ConfigError, CorruptionError
 from ssgovern.model import ORIGIN, LogPosition, ShardId
 from ssgovern.server.components import make_part
 from ssgovern.server.node.shards.recovery import RecoveredShards, recover
-from ssgovern.sim.world.disk import DiskImage, SimDisk
 from ssgovern.wire.pb import log_pb2
+from ssgovern_sim.world.disk import DiskImage, SimDisk
 
 IDENTITY = bytes(16)
 

@@ -36,7 +36,7 @@ from ssgovern.server.node.offline import markers
 from ssgovern.server.node.offline.backup import BestCopies, longest_of, read_directory, write_states
 from ssgovern.server.node.offline.backup_access import latest_of, read_access
 from ssgovern.server.node.offline.restore import restore_backup, state_of
-from ssgovern.sim.world.disk import PowerCut
+from ssgovern_sim.world.disk import PowerCut
 
 GOLDEN = Path(__file__).parents[2] / "core/storage/golden"
 NEW = "/new"

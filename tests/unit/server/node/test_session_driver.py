@@ -8,8 +8,8 @@ from ssgovern.core.registry.protection import Protection, ProtectionPolicy
 from ssgovern.core.registry.sessions import ServerSession, SessionTable, SessionTiming
 from ssgovern.model import SessionId
 from ssgovern.server.node.session_driver import SessionDriver
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 TICK_MS = 250.0
 TTL_MS = 2_000.0

@@ -11,8 +11,8 @@ from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.server.node.membership.degraded import watch_fitness
 from ssgovern.server.service.fitness import Fitness
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 CUT_OFF_S = limits.NODE_CUT_OFF_AFTER_MS / 1000.0
 

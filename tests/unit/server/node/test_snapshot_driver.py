@@ -24,7 +24,7 @@ from ssgovern.server.components import make_part
 from ssgovern.server.node.shards.log_driver import LogDriver
 from ssgovern.server.node.shards.recovery import recover
 from ssgovern.server.node.shards.snapshot_driver import SnapshotDriver
-from ssgovern.sim.world.disk import UNLIMITED, DiskImage, SimDisk
+from ssgovern_sim.world.disk import UNLIMITED, DiskImage, SimDisk
 
 IDENTITY = b"\1" * 16
 

@@ -8,7 +8,7 @@ from support.nodes import run_world
 
 from ssgovern.errors import DiskFullError
 from ssgovern.server.node.space import when_it_fits
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 class FullDisk:

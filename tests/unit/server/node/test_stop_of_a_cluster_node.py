@@ -10,8 +10,8 @@ import pytest
 
 from ssgovern.model import NodeId
 from ssgovern.server.node.membership.hand_over import ShutdownHandOver
-from ssgovern.sim.world.runtime import SimRuntime
-from ssgovern.sim.world.world import World
+from ssgovern_sim.world.runtime import SimRuntime
+from ssgovern_sim.world.world import World
 
 WAITS_S = 5.0
 

@@ -17,7 +17,7 @@ import ssgovern
 from ssgovern.capabilities.configuration.commands.files import ConfigFile, ConfigFiles, write_file
 from ssgovern.capabilities.configuration.commands.render import Output, Sources
 from ssgovern.capabilities.configuration.commands.templating import describe_failure, load_template
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 
 def test_a_replaced_file_keeps_its_owner_and_mode(tmp_path: Path) -> None:

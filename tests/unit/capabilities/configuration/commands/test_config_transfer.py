@@ -17,7 +17,7 @@ from ssgovern.capabilities.configuration.settings import ConfigurationSettings
 from ssgovern.cli.connection import connected
 from ssgovern.cli.options import Target
 from ssgovern.errors import InvalidArgumentError, NotFoundError
-from ssgovern.sim.world.runtime import SimRuntime
+from ssgovern_sim.world.runtime import SimRuntime
 
 COPY = {
     "every": False,

@@ -19,7 +19,7 @@ from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.foreign.tickets import LIFE_MS, LIFE_MS_MAX, Tickets
 from ssgovern.server.node.access.ticket_keys import FILE, TicketKeys
 from ssgovern.server.service.access import Access, new_token
-from ssgovern.sim.world.disk import DiskImage, SimDisk
+from ssgovern_sim.world.disk import DiskImage, SimDisk
 
 HASH = "$argon2id$of ann"
 

@@ -1,0 +1,1 @@
+"""The clients and ledgers of the built-in capabilities."""
