@@ -43,7 +43,8 @@ SAMPLES = {"namespace": "default", "group": "default", "service": "orders"}
 REFUSAL = json.dumps({"detail": "refused by the test", "fields": {}})
 RULES = {
     "limit": "rules:\n- {name: all, rate: 5/s}",
-    "route": "rules:\n- {name: canary, split: [{to: {version: v1}, weight: 50}, {to: {version: v2}, weight: 50}]}",
+    "route": "rules:\n- {name: canary, split: [{to: {version: v1}, weight: 50},"
+    " {to: {version: v2}, weight: 50}]}",
     "alarm": "rules:\n- {name: slow, when: {metric: p99, above: 1s}}",
 }
 

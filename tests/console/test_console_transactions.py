@@ -207,7 +207,9 @@ def test_a_transaction_called_dots_has_a_page_that_fits_a_phone(
         page.set_viewport_size({"width": 390, "height": 820})
         page.goto("/transactions")
         page.get_by_role("link", name="..", exact=True).click()
-        lines = "cell => { const r = new Range(); r.selectNode(cell.firstChild); return r.getClientRects().length }"
+        lines = """cell => {
+            const text = new Range(); text.selectNode(cell.firstChild);
+            return text.getClientRects().length }"""
         assert page.locator(".tx-name").evaluate(lines) == 1
         page.click("#tx-abort")
         page.click("#ask [value=yes]")

@@ -45,7 +45,7 @@ def few_shards(shards: int) -> Iterator[None]:
 
 def _replace(old: Mapping[str, int], new: Mapping[str, int]) -> None:
     for name, module in sorted(sys.modules.items()):
-        if not name.startswith("ssgovern."):
+        if not name.startswith(("ssgovern.", "ssgovern_sim.")):
             continue
         for constant, value in new.items():
             if module.__dict__.get(constant) == old[constant]:

@@ -163,10 +163,6 @@ callers that had ejected it, the calls that waited while it ended none, any reco
 OpenTelemetry process whose resource names a lane, the calls of which it sent spans, those of its
 calls that were messages from a queue, its log lines of all levels, and its marked failures.
 """
-OWN_MARKS, OLD_MARKS = "own-marks", "old-marks"
-"""The signs of a report in which a process counts failures that it has marked itself. A process of
-0.9.0 gets the second, because it may also mark its callers' mistakes.
-"""
 MARKING = "marking:"
 """Begins the sign that counts the reports of a process which marks failures. The rest of the sign
 is equal in processes that mark the same failures.

@@ -14,8 +14,6 @@ from ssgovern.capabilities.telemetry.alarms.machine import STEP_S
 from ssgovern.capabilities.telemetry.alarms.readings import IntervalData, Subject
 from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.capabilities.telemetry.answers import (
-    OLD_MARKS,
-    OWN_MARKS,
     CallFigures,
     LatestSample,
     TelemetryAnswer,
@@ -28,6 +26,7 @@ from ssgovern.collector.alarms.watching import AlarmRules
 from ssgovern.collector.histograms import grouped
 from ssgovern.collector.ingest.batch import OTHER
 from ssgovern.errors import DeadlineExceededError, LimitExceededError, SsGovernError
+from ssgovern.sdk.calls.records.counts import OLD_MARKS, OWN_MARKS
 from ssgovern.sdk.rules.language.alarm_conditions import STATS
 from ssgovern.sdk.rules.language.matching import is_literal, split_negated
 from ssgovern.sdk.rules.language.model import AlarmCondition

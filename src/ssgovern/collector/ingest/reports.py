@@ -12,7 +12,7 @@ from opentelemetry.proto.resource.v1.resource_pb2 import Resource
 from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
 from ssgovern.capabilities.telemetry import limits
-from ssgovern.capabilities.telemetry.answers import MARKING, OLD_MARKS, OWN_MARKS, CallView
+from ssgovern.capabilities.telemetry.answers import MARKING, CallView
 from ssgovern.collector.ingest.abandoned import settled
 from ssgovern.collector.ingest.addresses import AddressBook
 from ssgovern.collector.ingest.attributes import attributes_of, cut_span
@@ -77,7 +77,8 @@ def read_report(body: bytes, batch: TelemetryBatch, book: AddressBook) -> None:
         time_s = batch.now_ms // (1000 * INTERVAL_S) * INTERVAL_S
         batch.signs[time_s, *own, MARKING + short(report.marking), int(CallView.CALLEE)] += 1
         if any(calls.is_marked and calls.is_incoming for calls in report.calls):
-            sign = OWN_MARKS if report.marking.startswith(counts.MARKING_PREFIX) else OLD_MARKS
+            is_current = report.marking.startswith(counts.MARKING_PREFIX)
+            sign = counts.OWN_MARKS if is_current else counts.OLD_MARKS
             batch.signs[time_s, *own, sign, int(CallView.CALLEE)] += 1
     emitter_id = batch.note_emitter(emitter)
     for span in report.spans:

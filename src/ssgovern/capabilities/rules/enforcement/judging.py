@@ -20,8 +20,8 @@ from ssgovern.capabilities.rules.enforcement.evidence import (
 from ssgovern.capabilities.rules.enforcement.of_ejection import unprotected
 from ssgovern.capabilities.rules.enforcement.status import NAMED_MAX, ProcessStatus, named
 from ssgovern.capabilities.rules.java import dubbo
-from ssgovern.capabilities.telemetry.answers import OLD_MARKS
 from ssgovern.model import DEFAULT_GROUP, Instance
+from ssgovern.sdk.calls.records.counts import OLD_MARKS
 from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.sdk.rules.enforcers import reports
 from ssgovern.sdk.rules.enforcers.dubbo import DUBBO

@@ -27,7 +27,6 @@ from ssgovern.capabilities.rules.java.dormancy import is_dormant
 from ssgovern.capabilities.rules.java.interfaces import is_unmapped, lacks_interfaces
 from ssgovern.capabilities.rules.java.items import JavaName
 from ssgovern.capabilities.rules.store import RuleStore, StoredDocument, rules_for
-from ssgovern.capabilities.telemetry.answers import OLD_MARKS
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -38,6 +37,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
 from ssgovern.model.instance import is_of_dubbo
+from ssgovern.sdk.calls.records.counts import OLD_MARKS
 from ssgovern.sdk.client.operating.namesakes import has_namesake, other_registrations
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
 from ssgovern.sdk.rules import limits

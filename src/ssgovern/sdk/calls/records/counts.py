@@ -42,6 +42,10 @@ MARK = "2"
 """The header's value. A service of 0.9.0 sends 1, and may also mark its callers' mistakes."""
 MARKING_PREFIX = f"{MARK}:"
 """Begins the field `marking` in the reports of a process that sends `MARK`."""
+OWN_MARKS, OLD_MARKS = "own-marks", "old-marks"
+"""The signs of a report in which a process counts failures that it has marked itself. A process of
+0.9.0 gets the second, because it may also mark its callers' mistakes.
+"""
 CLOSED_STATUS = 499
 """The status of a gRPC stream that its caller has closed."""
 NOT_MODIFIED = 304
