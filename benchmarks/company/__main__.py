@@ -35,7 +35,7 @@ from benchmarks.company.peer_servers import (
 )
 from benchmarks.company.plan import Company
 from benchmarks.company.real_clients import RealClients
-from benchmarks.company.real_starters import JARS, RealStarters
+from benchmarks.company.real_starters import JAR, RealStarters
 from benchmarks.company.servers import PROGRAM_ROLES, RELEASES, our_collector, our_nodes
 from benchmarks.harness.bench import OURS
 from benchmarks.harness.contender import Place, on_cores
@@ -46,11 +46,10 @@ _FILES_PER_CLIENT = 4
 """A Nacos client has two connections, and so has a starter while it starts. A port uses at most
 half of a node's descriptors."""
 _FILES_SPARED = 400
-_STARTERS = ("starter", "starter-0.8")
 _PORTS_OF_EVENTS = {
-    "change": ("nacos", *_STARTERS, "http-watch", "spring-config"),
-    "balance": ("nacos", *_STARTERS),
-    "join": _STARTERS,
+    "change": ("nacos", "starter", "http-watch", "spring-config"),
+    "balance": ("nacos", "starter"),
+    "join": ("starter",),
 }
 
 
@@ -100,10 +99,8 @@ def _arguments() -> argparse.Namespace:
     for event in asked.events:
         if asked.port not in (ports := _PORTS_OF_EVENTS.get(event, CLIENTS)):
             parser.error(f"the event {event} needs one of these for --port: {', '.join(ports)}")
-    if asked.reports and asked.port not in _STARTERS:
+    if asked.reports and asked.port != "starter":
         parser.error("only starters send --reports")
-    if asked.release and asked.port == "starter":
-        parser.error("a release has no pollAll, so it needs --port starter-0.8")
     if is_peer and (asked.processes > 1 or asked.real):
         parser.error("a peer runs without --processes, and with modelled clients only")
     if asked.rnacos and asked.nodes > 1:
@@ -125,7 +122,7 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
         servers = rnacos_server(place)
     else:
         flags = ["--telemetry-start=never"]
-        if asked.real and asked.port not in _STARTERS:
+        if asked.real and asked.port != "starter":
             flags.append(f"--nacos-anonymous-roles={','.join(PROGRAM_ROLES)}")
         servers = our_nodes(place, asked.nodes, flags, asked.processes, asked.release)
     started: list[asyncio.Task[None]] = []
@@ -146,8 +143,8 @@ async def _play(asked: argparse.Namespace, place: Place) -> CompanyRun:
             await run.arrive(asked.port, asked.arrivals, asked.logins)
         # They join last, so that what they lose is due to the events.
         real: RealClients | RealStarters | None = None
-        if asked.real and asked.port in _STARTERS:
-            real = RealStarters(fleet, asked.real.resolve() / JARS[asked.port])
+        if asked.real and asked.port == "starter":
+            real = RealStarters(fleet, asked.real.resolve() / JAR)
         elif asked.real:
             real = RealClients(fleet, asked.real.resolve())
         if real is not None:

@@ -47,7 +47,6 @@ CLIENTS: dict[str, ModelledClient] = {
     "zookeeper": zookeeper_clients.zookeeper,
     "sdk": sdk_clients.sdk,
     "starter": starter_clients.starter,
-    "starter-0.8": starter_clients.starter_0_8,
     "http-watch": watching_clients.http_watch,
     "spring-config": watching_clients.spring_config,
 }

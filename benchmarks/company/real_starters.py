@@ -15,10 +15,7 @@ from benchmarks.company.fleet import Fleet
 from benchmarks.harness.contender import HOST, StartError, dying_with_us, free_port
 from benchmarks.harness.load import LoadError
 
-JARS = {
-    "starter": "spring/example/target/cart.jar",
-    "starter-0.8": "spring/0.8.0/examples/spring/target/cart.jar",
-}
+JAR = "spring/example/target/cart.jar"
 _JVMS = 3
 _ITEM = "cart.properties"
 _WAIT_S_MAX = 600.0

@@ -28,7 +28,7 @@ from ssgovern.server.node.config.processes import PORT_STEP
 COMMAND = (sys.executable, "-m", "ssgovern.cli.main")
 PROGRAM_ROLES = ("registrar", "config-reader")
 BUILT = Path(__file__).resolve().parents[2] / ".bench"
-RELEASES = {"0.7.0": "22724d8e", "0.8.0": "f37f5beb2"}
+RELEASES = {"0.9.0": "3969fe8bf"}
 _CANDIDATES, _MOVES_AT_ONCE = 3, 64
 WAIT_S_MAX = 600.0
 

@@ -18,7 +18,6 @@ from benchmarks.harness.load import LoadError
 
 WAIT_S = 5.0
 TTL_S = 15.0
-RETRY_S = 0.5
 PORT = 8080
 FOLLOWING = "following/default"
 POLL_ITEMS = f"{FOLLOWING}/items?wait={WAIT_S:.0f}s"
@@ -28,13 +27,15 @@ _FEATURES = (
     "call",
     "full",
     "lane",
+    "marked",
+    "marked-2",
     "retries",
     "route",
     "serves-http",
     "switch",
     "timeouts",
 )
-"""What the starter of 0.8.0 says that it obeys."""
+"""What the starter says that it obeys."""
 
 
 class Application:
@@ -44,9 +45,7 @@ class Application:
     since that part last failed.
     """
 
-    def __init__(
-        self, fleet: Fleet, program: CompanyProgram, newer_features: tuple[str, ...] = ()
-    ) -> None:
+    def __init__(self, fleet: Fleet, program: CompanyProgram) -> None:
         self.id = str(uuid.uuid4())
         self.lease = f"ssl_{secrets.token_urlsafe(16)}"
         self.is_registered = False
@@ -57,8 +56,7 @@ class Application:
         self._name = f"{self._service} (Spring, 1@{self._machine})"
         self._instances = f"services/default/{self._service}/instances/"
         self._path = f"{self._instances}{program.host}%3A{PORT}"
-        self._obeyed = (*_FEATURES, *newer_features)
-        self._features = sorted(self._obeyed)
+        self._features = sorted(_FEATURES)
         self._tags = dict.fromkeys([self._service, *(each.name for each in program.callees)], "")
         self._healthy: dict[str, set[str]] = {each.name: set() for each in program.callees}
         self._items = dict.fromkeys(program.items, ("", 0))
@@ -164,7 +162,7 @@ class Application:
 
     def add_own_address(self) -> None:
         """Name the instance among the features, as the starter does just before it registers."""
-        self._features = sorted([*self._obeyed, f"serves:{self._program.host}:{PORT}"])
+        self._features = sorted([*_FEATURES, f"serves:{self._program.host}:{PORT}"])
 
     async def register(self, nodes: NodeRequests) -> None:
         """Register, and insist until a node has answered."""

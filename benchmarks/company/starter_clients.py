@@ -1,34 +1,26 @@
 """Spring applications with the starter, at its pace and with its ways of failing over.
 
-The starter of 0.8.0 keeps a poll for services and one for items open, and renews its lease every
-5 s. Later starters keep one `pollAll` open, which also renews the lease.
-`tests/compat/test_spring_models.py` compares both models with the real starters.
+The starter keeps one `pollAll` open, which also renews the lease.
+`tests/compat/test_spring_models.py` compares this model with the real starter.
 """
 
 import asyncio
 import random
 import time
-import uuid
-from collections.abc import Coroutine
 from contextlib import closing, suppress
-from functools import partial
 from typing import Any
 
 from benchmarks.company.fleet import Fleet
 from benchmarks.company.plan import CompanyProgram
 from benchmarks.company.starter_application import (
     FOLLOWING,
-    POLL_ITEMS,
-    RETRY_S,
     TTL_S,
     WAIT_S,
     Application,
-    Part,
 )
 from benchmarks.company.starter_reports import Reporter
 from benchmarks.company.starter_requests import ConnectionPool, NodeRequests
 
-_POLL_SERVICES = f"{FOLLOWING}?wait={WAIT_S:.0f}s"
 _POLL_ALL = f"{FOLLOWING}/all?wait={WAIT_S:.0f}s"
 _UNRENEWED_S_MAX = 2 * WAIT_S + 0.5
 """An answer confirms the renewal at the start of its poll, so two waits may pass without one."""
@@ -40,88 +32,17 @@ def _pause_s(failures: int, pause_s_max: float = _PAUSE_S_MAX) -> float:
 
 
 class _Starter:
-    """What both versions do. A newer poll supersedes the open one, whose answer is then ignored."""
+    """One open `pollAll`, and renewals by the lease's own route while that poll fails.
 
-    _NEWER_FEATURES: tuple[str, ...] = ()
+    A newer poll supersedes the open one, whose answer is then ignored.
+    """
 
     def __init__(self, fleet: Fleet, program: CompanyProgram, tasks: asyncio.TaskGroup) -> None:
-        self._fleet, self._program, self._tasks = fleet, program, tasks
-        self._application = Application(fleet, program, self._NEWER_FEATURES)
+        self._fleet, self._tasks = fleet, tasks
+        self._application = Application(fleet, program)
         self._pool = ConnectionPool(fleet, program)
         self._polls = 0
         """The number of the newest loop of polls. An older loop ends with its open request."""
-
-    def _start(self, work: Coroutine[None, None, None]) -> None:
-        self._tasks.create_task(work)
-
-
-class _ReleasedStarter(_Starter):
-    """The classes `Follower`, `ItemFollower` and `Registrar` of 0.8.0."""
-
-    def _nodes(self, *parts: Part) -> NodeRequests:
-        doubt = partial(self._application.doubt, *parts)
-        return NodeRequests(
-            self._fleet, self._program, self._pool, is_released=True, on_failure=doubt
-        )
-
-    async def run(self) -> None:
-        application, items_id = self._application, str(uuid.uuid4())
-        # The items have their own choice of a node, because they are read before any bean exists.
-        nodes, item_nodes = self._nodes("services", "lease"), self._nodes("items")
-        with closing(self._pool):
-            await application.import_items(item_nodes, items_id)
-            self._start(self._follow_services(nodes, self._polls))
-            self._start(Reporter(self._fleet, self._program, nodes).run())
-            self._start(self._follow_items(item_nodes, items_id))
-            with suppress(TimeoutError):
-                async with asyncio.timeout(WAIT_S):
-                    await application.has_own_rules.wait()
-            application.add_own_address()
-            self._polls += 1
-            self._start(self._follow_services(nodes, self._polls))
-            await application.register(nodes)
-            await application.check_drain(nodes)
-            pause_s = TTL_S / 3
-            while True:
-                await asyncio.sleep(pause_s)
-                pause_s = TTL_S / 3 if await application.renew(nodes) else RETRY_S
-                if not application.is_registered:
-                    await application.register(nodes)
-
-    async def _follow_services(self, nodes: NodeRequests, loop: int) -> None:
-        application, failures = self._application, 0
-        while loop == self._polls:
-            body = {"id": application.id, **application.services_state()}
-            answer = await nodes.send("POST", _POLL_SERVICES, body, wait_s=WAIT_S)
-            if loop != self._polls:
-                return
-            application.polls_at(None if answer is None else nodes.current)
-            if answer is None:
-                failures += 1
-                await asyncio.sleep(_pause_s(failures))
-            else:
-                failures = 0
-                application.apply_services(answer["services"])
-
-    async def _follow_items(self, nodes: NodeRequests, id_: str) -> None:
-        pause_s = 0.0
-        while True:
-            body = {**self._application.items_state(), "id": id_}
-            if (answer := await nodes.send("POST", POLL_ITEMS, body, wait_s=WAIT_S)) is None:
-                pause_s = min(max(0.25, 2 * pause_s), 4.0)
-                await asyncio.sleep(pause_s)
-            else:
-                pause_s = 0.0
-                self._application.apply_items(answer["items"])
-
-
-class _CurrentStarter(_Starter):
-    """One open `pollAll`, and renewals by the lease's own route while that poll fails."""
-
-    _NEWER_FEATURES = ("marked", "marked-2")
-
-    def __init__(self, fleet: Fleet, program: CompanyProgram, tasks: asyncio.TaskGroup) -> None:
-        super().__init__(fleet, program, tasks)
         self._requests = NodeRequests(fleet, program, self._pool)
         self._reporter = Reporter(fleet, program, self._requests)
         self._serial = 0
@@ -134,7 +55,7 @@ class _CurrentStarter(_Starter):
         with closing(self._pool):
             await application.import_items(nodes, application.id)
             self._poll_again()
-            self._start(self._reporter.run())
+            self._tasks.create_task(self._reporter.run())
             # Without a disk cache, it registers only once a node has answered its poll.
             await application.has_own_rules.wait()
             application.add_own_address()
@@ -163,7 +84,7 @@ class _CurrentStarter(_Starter):
 
     def _poll_again(self) -> None:
         self._polls += 1
-        self._start(self._follow(self._polls))
+        self._tasks.create_task(self._follow(self._polls))
 
     def _body(self, *, with_state: bool) -> dict[str, object]:
         application = self._application
@@ -222,12 +143,6 @@ class _CurrentStarter(_Starter):
 
 
 async def starter(fleet: Fleet, program: CompanyProgram) -> None:
-    """Play one program with today's starter until cancelled."""
+    """Play one program with the starter until cancelled."""
     async with asyncio.TaskGroup() as tasks:
-        await _CurrentStarter(fleet, program, tasks).run()
-
-
-async def starter_0_8(fleet: Fleet, program: CompanyProgram) -> None:
-    """Play one program with the starter of 0.8.0 until cancelled."""
-    async with asyncio.TaskGroup() as tasks:
-        await _ReleasedStarter(fleet, program, tasks).run()
+        await _Starter(fleet, program, tasks).run()

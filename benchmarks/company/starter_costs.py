@@ -34,15 +34,13 @@ from benchmarks.harness.cpu import describe_machine, no_full_collections
 from benchmarks.harness.report import Figure, Result
 
 NACOS = "our Nacos port"
-_RELEASE = "0.8.0"
-_SIZE, _RELEASED_SIZE, _BASELINE_SIZE, _SIZE_MIN = 0.88, 0.4, 0.1, 0.02
-_PER_S, _RELEASED_PER_S = 125.0, 40.0
+_SIZE, _SIZE_MIN = 0.88, 0.02
+_PER_S = 125.0
 _FILES_PER_CLIENT = 4
 _EMPTY_S, _SETTLING_S = 10.0, 5.0
 _CONFIRMING_S = 1.0
 """The last programs confirm their lists after they are served, which belongs to their start."""
 _REST_S = 30.0
-"""A starter of 0.8.0 asks for the collectors once in this time."""
 _COSTS = ("CPU time at the start", "CPU time a second at rest", "memory")
 
 
@@ -101,17 +99,17 @@ class _RunningCompany:
 
 @asynccontextmanager
 async def _company(
-    setting: _Setting, port: str, size: float, *, nodes: int = 1, release: str = ""
+    setting: _Setting, port: str, size: float, *, nodes: int = 1
 ) -> AsyncIterator[_RunningCompany]:
     """Run the nodes and a collector, with everything that the programs need before they start."""
     company = Company(max(size * setting.scale, _SIZE_MIN))
     count, started = len(company.programs), list[asyncio.Task[None]]()
-    print(f"==> {count:,} × {port} on {nodes} × {release or OURS}", flush=True)
+    print(f"==> {count:,} × {port} on {nodes} × {OURS}", flush=True)
     folder = tempfile.mkdtemp(prefix=f"{port}-", dir=setting.place.directory)
     place = replace(setting.place, directory=Path(folder))
     async with (
-        our_nodes(place, nodes, ["--telemetry-start=never"], release=release) as installation,
-        our_collector(installation, place, release),
+        our_nodes(place, nodes, ["--telemetry-start=never"]) as installation,
+        our_collector(installation, place),
         asyncio.TaskGroup() as tasks,
     ):
         fleet = Fleet(installation)
@@ -161,15 +159,6 @@ async def _node(setting: _Setting) -> list[Result]:
     ]
 
 
-async def _released(setting: _Setting) -> list[Result]:
-    """2,000 starters of 0.8.0, beside 500 on a node of 0.8.0."""
-    async with _company(setting, "starter-0.8", _BASELINE_SIZE, release=_RELEASE) as company:
-        before = await company.costs(_RELEASED_PER_S)
-    async with _company(setting, "starter-0.8", _RELEASED_SIZE) as company:
-        now = await company.costs(_RELEASED_PER_S)
-    return _cost_rows(f"starter of {_RELEASE}", now, _RELEASE, before, (0.25, 0.4, 0.25))
-
-
 async def _cluster(setting: _Setting) -> list[Result]:
     """One of three nodes with TLS is killed, under 4,400 starters or as many Nacos clients."""
     times = {}
@@ -199,7 +188,6 @@ async def _join(setting: _Setting) -> list[Result]:
 
 _PARTS: Mapping[str, Callable[[_Setting], Coroutine[None, None, list[Result]]]] = {
     "node": _node,
-    "released": _released,
     "cluster": _cluster,
     "join": _join,
 }

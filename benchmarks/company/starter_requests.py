@@ -1,15 +1,15 @@
 """How a modelled starter sends a request: the starter's class `Nodes`, on the JDK's connections.
 
 The JDK keeps an idle connection for 5 s, and reuses the newest one. A request tries each node once,
-beginning with the one that answered last. After a failure, the starter of 0.8.0 uses the next node,
-and later starters a random one. A node has 3 s beyond the wait that the request asks for.
+beginning with the one that answered last. After a failure, it goes to a random other node.
+A node has 3 s beyond the wait that the request asks for.
 """
 
 import asyncio
 import json
 import random
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from typing import Any
 
 from benchmarks.company.fleet import FAILURES, Fleet
@@ -88,22 +88,13 @@ class ConnectionPool:
 class NodeRequests:
     """Sends requests to the HTTP API of a program's namespace."""
 
-    def __init__(
-        self,
-        fleet: Fleet,
-        program: CompanyProgram,
-        pool: ConnectionPool,
-        *,
-        is_released: bool = False,
-        on_failure: Callable[[], None] = lambda: None,
-    ) -> None:
-        """`on_failure` is called for each node that fails, also if the next one answers."""
-        self._count, self._is_released = len(fleet.installation.servers), is_released
+    def __init__(self, fleet: Fleet, program: CompanyProgram, pool: ConnectionPool) -> None:
+        self._count = len(fleet.installation.servers)
         self.current = random.randrange(self._count)
         """The index of the node that gets the next request."""
         self.was_refused = False
         """Whether a node has been full or overloaded in the last round of attempts."""
-        self._fleet, self._pool, self._on_failure = fleet, pool, on_failure
+        self._fleet, self._pool = fleet, pool
         self._prefix = f"/api/v1/namespaces/{program.service.namespace}/"
         token = fleet.installation.team_tokens[program.service.team]
         self._headers = (
@@ -127,7 +118,7 @@ class NodeRequests:
 
     async def pause(self) -> None:
         """Wait as the registrar does after all nodes have failed."""
-        factor = _OVERLOADED_RETRY_FACTOR if self.was_refused and not self._is_released else 1
+        factor = _OVERLOADED_RETRY_FACTOR if self.was_refused else 1
         await asyncio.sleep(_RETRY_S * factor * random.uniform(0.5, 1.5))
 
     def attempts(self) -> Iterator[int]:
@@ -136,9 +127,7 @@ class NodeRequests:
         while len(failed) < self._count:
             yield node
             failed.add(node)
-            if self._is_released:
-                self.current = (node + 1) % self._count
-            elif self.current in failed:
+            if self.current in failed:
                 self.leave(failed if len(failed) < self._count else {node})
             node = self.current
 
@@ -161,7 +150,7 @@ class NodeRequests:
         began_s = time.monotonic()
         try:
             status, answer = await self._pool.exchange(port, request, wait_s)
-            if status == _UNAVAILABLE and not self._is_released:
+            if status == _UNAVAILABLE:
                 self.was_refused |= b"overloaded" in answer
                 self._pool.close_last(port)
             if status >= 500 or status in _RETRIED:
@@ -170,7 +159,6 @@ class NodeRequests:
             is_turned_away = time.monotonic() - began_s >= _TURNED_AWAY_AFTER_S
             self.was_refused |= isinstance(error, TlsError) and is_turned_away
             self._fleet.count_failure("requests", error)
-            self._on_failure()
             return None
         if status >= 300:
             raise RejectedError(status, answer)

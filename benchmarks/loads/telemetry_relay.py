@@ -37,10 +37,10 @@ class RecordedRequest(NamedTuple):
 
 
 class Relay:
-    """Sends each request to all `ports`, and returns the first one's response."""
+    """Records each request, and passes it on to a collector's `port`."""
 
-    def __init__(self, http: httpx.AsyncClient, ports: Sequence[int]) -> None:
-        self._http, self._ports = http, ports
+    def __init__(self, http: httpx.AsyncClient, port: int) -> None:
+        self._http, self._port = http, port
         self.recorded: list[RecordedRequest] = []
 
     async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
@@ -55,10 +55,8 @@ class Relay:
                 if path in (*_OTLP, REPORT_PATH):
                     plain = gzip.decompress(body) if "content-encoding" in headers else body
                     self.recorded.append(RecordedRequest(time.monotonic(), path, plain))
-                urls = (f"http://{HOST}:{each}{path}" for each in self._ports)
-                answer, *_ = await asyncio.gather(
-                    *(self._http.post(each, content=body, headers=headers) for each in urls)
-                )
+                url = f"http://{HOST}:{self._port}{path}"
+                answer = await self._http.post(url, content=body, headers=headers)
                 head = f"HTTP/1.1 {answer.status_code} -\r\ncontent-length: {len(answer.content)}"
                 head += f"\r\ncontent-type: {answer.headers['content-type']}\r\n\r\n"
                 writer.write(head.encode() + answer.content)

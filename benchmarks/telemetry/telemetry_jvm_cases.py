@@ -1,12 +1,8 @@
-"""What busy JVMs cost a collector, what reporting costs them, and whether they lose spans.
-
-The baseline is the collector of `EARLIER`, the last commit before the starter counted calls.
-"""
+"""What busy JVMs cost a collector, what reporting costs them, and whether they lose spans."""
 
 import asyncio
 import contextlib
 import json
-import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
@@ -30,13 +26,11 @@ from benchmarks.loads.span_sender import SPANS, SpanExporter, exchange, template
 from benchmarks.loads.telemetry_relay import RELAY_HOST, RecordedRequest, Relay, fleet_of, replay
 from benchmarks.peers.gateways import nginx_with
 
-EARLIER = "3c4a4bd1"
 RATE = 100
 """The requests that one JVM serves in a second."""
-_ROOT = Path(__file__).parents[2]
 _AGENT = "io.opentelemetry.javaagent:opentelemetry-javaagent:2.34.0"
 _OFF, _WITH_AGENT, _WITH_STARTER = "no reporting", "the agent", "the starter"
-_FLEETS = {EARLIER: 10, _WITH_AGENT: 10, _WITH_STARTER: 200}
+_FLEETS = {_WITH_AGENT: 10, _WITH_STARTER: 200}
 """The JVMs whose requests each collector receives in the replay."""
 _CONNECTIONS = 4
 _SPANS_PER_S, _SMALL_PER_S, _QUEUE_SPANS = 5_000, 150, 2_048
@@ -56,21 +50,9 @@ class _Site(NamedTuple):
         return sum(e["calls"] for e in json.loads(answer)["services"] if e["service"] == "shop")
 
 
-def _earlier_tree(bench: Bench) -> Path:
-    """Return the sources of `EARLIER`, with their hot path compiled."""
-    tree = bench.directory / "earlier-sources"
-    if not tree.exists():
-        tree.mkdir()
-        files = subprocess.check_output(["git", "archive", EARLIER, "src", "scripts"], cwd=_ROOT)
-        subprocess.run(["tar", "-x"], input=files, cwd=tree, check=True)
-        subprocess.run([sys.executable, "scripts/build_compiled.py"], cwd=tree, check=True)
-    return tree
-
-
 async def _site(bench: Bench, stack: contextlib.AsyncExitStack, name: str, *flags: str) -> _Site:
-    """Start a node, and a collector on the server's core. `name` may be `EARLIER`."""
-    sources = (_earlier_tree(bench) if name == EARLIER else _ROOT) / "src"
-    command = ["env", f"PYTHONPATH={sources}", sys.executable, "-m", "ssgovern.cli.main"]
+    """Start a node, and a collector on the server's core."""
+    command = [sys.executable, "-m", "ssgovern.cli.main"]
     native, http, port = free_port(), free_port(), free_port()
     node = [*command, "server", f"--listen-port={native}", f"--http-port={http}"]
     await stack.enter_async_context(running([*node, "--telemetry-start=never"], bench.place(name)))
@@ -82,8 +64,8 @@ async def _site(bench: Bench, stack: contextlib.AsyncExitStack, name: str, *flag
         await exchange(port, "GET /healthz/ready HTTP/1.1")
 
     await collector.until_serving(is_ready)
-    if str(sources) not in Path(f"/proc/{collector.pid}/maps").read_text():
-        raise LoadError(f"the collector does not run the compiled hot path of {sources}")
+    if "ssgovern/compiled" not in Path(f"/proc/{collector.pid}/maps").read_text():
+        raise LoadError("the collector does not run the compiled hot path")
     return _Site(native, http, collector.pid, port)
 
 
@@ -141,10 +123,10 @@ async def _jvm(
     return process.pid, port
 
 
-async def _relay(stack: contextlib.AsyncExitStack, *sites: _Site) -> Relay:
+async def _relay(stack: contextlib.AsyncExitStack, site: _Site) -> Relay:
     http = await stack.enter_async_context(httpx.AsyncClient(trust_env=False, timeout=30))
-    relay = Relay(http, [each.port for each in sites])
-    stack.callback((await asyncio.start_server(relay.serve, RELAY_HOST, sites[0].port)).close)
+    relay = Relay(http, site.port)
+    stack.callback((await asyncio.start_server(relay.serve, RELAY_HOST, site.port)).close)
     return relay
 
 
@@ -174,7 +156,7 @@ async def _with_jvms(bench: Bench, sites: Mapping[str, _Site], starter: Relay) -
         for site in sites.values():
             async with ssgovern.connect(f"{HOST}:{site.native_port}") as registry:
                 await registry.register("stock", host=HOST, port=port, ephemeral=False)
-        agent = await _relay(stack, sites[_WITH_AGENT], sites[EARLIER])
+        agent = await _relay(stack, sites[_WITH_AGENT])
         endpoint = f"-Dotel.exporter.otlp.endpoint=http://{RELAY_HOST}:{sites[_WITH_AGENT].port}"
         start, own = partial(_jvm, bench, stack), sites[_WITH_AGENT]
         bench.say("starting three JVMs")
@@ -200,11 +182,7 @@ async def _with_jvms(bench: Bench, sites: Mapping[str, _Site], starter: Relay) -
             {name: jvms_s[name] + _working_s(pid) for name, pid in pids.items()},
             {
                 name: [each for each in relay.recorded if each.at_s >= began_s]
-                for name, relay in (
-                    (EARLIER, agent),
-                    (_WITH_AGENT, agent),
-                    (_WITH_STARTER, starter),
-                )
+                for name, relay in ((_WITH_AGENT, agent), (_WITH_STARTER, starter))
             },
         )
         await asyncio.sleep(15)
@@ -215,28 +193,26 @@ async def _with_jvms(bench: Bench, sites: Mapping[str, _Site], starter: Relay) -
     return measured
 
 
-def _compared(what: str, each_s: Mapping[str, float], note: str) -> list[Result]:
-    return [
-        Result(
-            f"telemetry: the collector's CPU time for a request with {name}, {what}",
-            {
-                OURS: Figure(each_s[name], "s"),
-                f"{EARLIER} with the agent": Figure(each_s[EARLIER], "s"),
-            },
-            f"≤ {share} ×",
-            each_s[name] <= share * each_s[EARLIER],
-            [note.format(jvms=_FLEETS[name], rate=1 / max(each_s[name], 1e-9))],
-        )
-        for name, share in ((_WITH_STARTER, 0.05), (_WITH_AGENT, 0.6))
-    ]
+def _compared(what: str, each_s: Mapping[str, float], note: str) -> Result:
+    starter_s, agent_s = each_s[_WITH_STARTER], each_s[_WITH_AGENT]
+    return Result(
+        f"telemetry: the collector's CPU time for a request, {what}",
+        {OURS: Figure(starter_s, "s"), _WITH_AGENT: Figure(agent_s, "s")},
+        "≤ a twelfth of the agent's",
+        starter_s <= agent_s / 12,
+        [
+            f"with {name}: " + note.format(jvms=jvms, rate=1 / max(each_s[name], 1e-9))
+            for name, jvms in _FLEETS.items()
+        ],
+    )
 
 
 async def busy_jvms(bench: Bench) -> list[Result]:
     """One application without reporting, with the agent's defaults, and with only the starter."""
-    if missing := _missing("mvn", "javac", "nginx", "git"):
+    if missing := _missing("mvn", "javac", "nginx"):
         return [Result("telemetry: busy JVMs", {OURS: missing})]
     async with contextlib.AsyncExitStack() as stack:
-        sites = {name: await _site(bench, stack, name) for name in (EARLIER, _WITH_AGENT)}
+        sites = {_WITH_AGENT: await _site(bench, stack, _WITH_AGENT)}
         sites[_WITH_STARTER] = await _site(bench, stack, _WITH_STARTER, f"--advertise={RELAY_HOST}")
         run = await _with_jvms(bench, sites, await _relay(stack, sites[_WITH_STARTER]))
         bench.say("measuring the idle collectors")
@@ -256,10 +232,10 @@ async def busy_jvms(bench: Bench) -> list[Result]:
     added = {name: (each_s - run.jvms_s[_OFF]) / requests for name, each_s in run.jvms_s.items()}
     shares = ", ".join(f"{each:.1%}" for each in idle.values())
     return [
-        *_compared(
+        _compared(
             "one JVM", alone, f"at {rate:.0f} requests/s, less the idle collectors' {shares}"
         ),
-        *_compared("a fleet", in_fleet, "{jvms} copies; a core carries {rate:,.0f} requests/s"),
+        _compared("a fleet", in_fleet, "{jvms} copies; a core carries {rate:,.0f} requests/s"),
         Result(
             "telemetry: CPU time that reporting adds to a request of the application",
             {OURS: Figure(added[_WITH_STARTER], "s"), "the agent": Figure(added[_WITH_AGENT], "s")},
@@ -302,13 +278,11 @@ async def _lost_share(port: int, seconds: float) -> float:
 
 async def busy_sender(bench: Bench) -> list[Result]:
     """One sender with full batches, beside many with small ones."""
-    lost = {}
-    for name in (OURS, EARLIER):
-        async with contextlib.AsyncExitStack() as stack:
-            port = (await _site(bench, stack, name)).port
-            lost[name] = Figure(await _lost_share(port, 5 if bench.quick else 30), "share")
+    async with contextlib.AsyncExitStack() as stack:
+        port = (await _site(bench, stack, OURS)).port
+        lost = Figure(await _lost_share(port, 5 if bench.quick else 30), "share")
     what = f"spans lost by a sender of {_SPANS_PER_S:,}/s, beside {_SMALL_PER_S} small requests/s"
-    return [Result(f"telemetry: {what}", lost, "none", not lost[OURS].value)]
+    return [Result(f"telemetry: {what}", {OURS: lost}, "none", not lost.value)]
 
 
 CASES = (Case("telemetry-jvms", busy_jvms), Case("telemetry-busy-sender", busy_sender))

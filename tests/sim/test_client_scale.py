@@ -43,14 +43,6 @@ def test_a_client_needs_one_connection() -> None:
     assert many.connections.total() < _CLIENTS + 16 * 15
 
 
-def test_heartbeats_hardly_grow_without_homes() -> None:
-    """With 16 nodes a client needs under five connections, and no node serves twice its share."""
-    loads = count_loads(model_clients(_CLIENTS), client_map(placed_cluster(16)), has_homes=False)
-    assert loads.connections.total() < 5 * _CLIENTS
-    assert sum(loads.beats_per_s().values()) < 1.2 * _CLIENTS
-    assert max(loads.common_pushes.values()) < 0.6 * _CLIENTS
-
-
 def test_a_new_node_takes_about_its_share_of_the_clients() -> None:
     """The other clients keep their homes."""
     cluster = placed_cluster(16)

@@ -1,4 +1,4 @@
-"""Counts what SDK clients cost each real node, with homes and as in 0.8.0. `-s` prints the counts.
+"""Counts what SDK clients cost each real node, with homes and without. `-s` prints the counts.
 
 Every program registers, and follows ten services with their rules, its own rules and a common item.
 A node's messages and bytes are those of all native sessions, at whichever end of them the node is.

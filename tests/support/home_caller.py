@@ -1,6 +1,6 @@
 """`python home_caller.py OWN CALLEE` calls a service until its input ends, and prints the outcomes.
 
-It uses only what the SDK of 0.8.0 has too.
+It uses only what the previous release's SDK has too.
 """
 
 from __future__ import annotations

@@ -129,17 +129,15 @@ def client_map(cluster: TameCluster) -> ClientMap:
     return shard_map
 
 
-def count_loads(
-    clients: Iterable[ModelClient], shard_map: ClientMap, *, has_homes: bool = True
-) -> ClientLoads:
-    """Let every client and every relay choose its nodes. Clients of 0.8.0 have no homes."""
+def count_loads(clients: Iterable[ModelClient], shard_map: ClientMap) -> ClientLoads:
+    """Let every client and every relay choose its nodes."""
     loads, accepted = ClientLoads(), Counter[ServiceKey]()
     for client in clients:
         own_shards = [shard_of(*client.own)]
         spread = Spread(client.session_id, shard_map, own_shards.copy)
         primary = shard_map.primary_of(own_shards[0])
         loads.owners[primary] += 1
-        spread.on_hello(primary, relays=has_homes)
+        spread.on_hello(primary, relays=True)
         if any(spread.relays(primary, shard_of(*each), 0.0) for each in client.followed):
             accepted[client.own] += 1
             if accepted[client.own] > limits.HOME_CLIENTS_PER_SERVICE_MAX:
@@ -173,13 +171,11 @@ def moved_share(clients: Iterable[ModelClient], old: ClientMap, new: ClientMap) 
     return sum(old.primary_of(each) != new.primary_of(each) for each in shards) / len(shards)
 
 
-def measure(
-    clients: list[ModelClient], nodes: int, order: int = 0, *, has_homes: bool = True
-) -> Iterator[tuple[str, str]]:
+def measure(clients: list[ModelClient], nodes: int, order: int = 0) -> Iterator[tuple[str, str]]:
     """Run the scenarios; yield (label, result) pairs."""
     cluster = placed_cluster(nodes, order)
     shard_map = client_map(cluster)
-    loads = count_loads(clients, shard_map, has_homes=has_homes)
+    loads = count_loads(clients, shard_map)
     beats = loads.beats_per_s()
     yield "connections per client", f"{loads.connections.total() / len(clients):.2f}"
     yield "heartbeats per client and second", f"{sum(beats.values()) / len(clients):.2f}"
@@ -217,12 +213,11 @@ def main() -> None:
         "--skew", type=float, default=0.0, help="0: all services are equally popular; 1: Zipf's law"
     )
     add("--order", type=int, default=0, help="0: all nodes found it; else they join one by one")
-    add("--without-homes", action="store_true", help="clients follow at the holders, as in 0.8.0")
     asked = parser.parse_args()
     clients = model_clients(
         asked.clients, per_service=asked.per_service, largest=asked.largest, skew=asked.skew
     )
-    figures = measure(list(clients), asked.nodes, asked.order, has_homes=not asked.without_homes)
+    figures = measure(list(clients), asked.nodes, asked.order)
     for what, figure in figures:
         print(f"{what}: {figure}", flush=True)
 

@@ -22,7 +22,7 @@ ROOT = Path(__file__).parents[3]
         "--port=starter --watch=1 change restart",
         *(
             pytest.param(f"--port={port} --watch=1 change restart", marks=pytest.mark.long)
-            for port in ("starter-0.8 --reports", "http-watch", "spring-config")
+            for port in ("starter --reports", "http-watch", "spring-config")
         ),
         pytest.param("--port=starter --nodes=3 --watch=8 kill rolling", marks=pytest.mark.long),
         pytest.param("--nodes=3 --watch=8 kill rolling", marks=pytest.mark.long),
