@@ -1,7 +1,7 @@
 """Lenient parsing of user input: text encodings, letter case and scalar types. Pure.
 
-Nothing is guessed: text without a byte order mark must be UTF-8, and unrecognised values are
-returned unchanged.
+Text without a byte order mark must be UTF-8, and unrecognised values are returned unchanged.
+`looks_like` only words the error for other bytes.
 """
 
 from __future__ import annotations

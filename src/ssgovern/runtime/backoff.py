@@ -10,11 +10,16 @@ from ssgovern.runtime import Rng
 
 
 class Backoff:
-    """The pauses between retries. Call `reset` after a lasting success."""
+    """The pauses between retries. Call `reset` after a lasting success.
+
+    Without `rng` there is no jitter, which suits a retry that no other process makes too.
+    """
 
     __slots__ = ("_factor", "_first_s", "_most_s", "_pause_s", "_rng")
 
-    def __init__(self, rng: Rng, *, first_s: float, most_s: float, factor: float = 2.0) -> None:
+    def __init__(
+        self, rng: Rng | None = None, *, first_s: float, most_s: float, factor: float = 2.0
+    ) -> None:
         assert 0.0 < first_s <= most_s, "the first pause must be positive and at most the maximum"
         assert factor >= 1.0, "pauses do not shrink"
         self._rng = rng
@@ -31,7 +36,7 @@ class Backoff:
         most_s = most_s or self._most_s
         pause_s = min(most_s, self._pause_s)
         self._pause_s = pause_s * self._factor
-        return self._rng.uniform(pause_s / 2, pause_s)
+        return pause_s if self._rng is None else self._rng.uniform(pause_s / 2, pause_s)
 
     def reset(self) -> None:
         """Start again with the shortest pause."""

@@ -65,7 +65,7 @@ async def _unconfirmed(store: RuleStore, name: DocumentName) -> list[str]:
     names = await gateways_except(store, name.service, confirmed)
     if names or delivery.complete:
         return names
-    # A gateway of an older release has no record.
+    # A gateway that has not yet registered has no record.
     names = [f"{each.client_name} at {each.address}" for each in lacking.values()]
     doubts = [f"any gateway ({reason})" for reason in delivery.explain_doubts()]
     return names or doubts or ["the gateways at a node that did not answer"]

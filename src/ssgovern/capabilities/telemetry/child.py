@@ -22,6 +22,7 @@ from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.runtime.tasks import cancelled
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import parse_address
@@ -114,7 +115,7 @@ async def run(context: _Context) -> AsyncIterator[None]:
 async def supervise(instructions: Callable[[], Instructions], niceness: int = 0) -> None:
     """Keep a collector running until cancelled. It is restarted when its instructions change."""
     loop = asyncio.get_running_loop()
-    pause_s = _PAUSE_S_MIN
+    backoff = Backoff(first_s=_PAUSE_S_MIN, most_s=_PAUSE_S_MAX)
     while True:
         started_s = loop.time()
         try:
@@ -122,10 +123,10 @@ async def supervise(instructions: Callable[[], Instructions], niceness: int = 0)
         except OSError as error:
             why = f"could not be started: {error}"
         if loop.time() - started_s > _PAUSE_S_MAX:
-            pause_s = _PAUSE_S_MIN
+            backoff.reset()
+        pause_s = backoff.next_pause_s()
         log.warning("the collector %s; starting it again in %g s", why, pause_s)
         await asyncio.sleep(pause_s)
-        pause_s = min(2 * pause_s, _PAUSE_S_MAX)
 
 
 async def _run_once(instructions: Callable[[], Instructions], niceness: int) -> str:

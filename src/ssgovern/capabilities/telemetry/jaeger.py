@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import json
-import re
 from typing import Annotated, Any, Literal, TypeVar
 
+import durationpy
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 from pydantic.alias_generators import to_camel
 
@@ -35,8 +35,6 @@ _TAGS = {
     "ssg.lane": "lane",
 }
 """The tags that can be searched, and their fields in a `TracesQuery`."""
-_UNIT_MS = {"ns": 1e-6, "us": 1e-3, "µs": 1e-3, "ms": 1.0, "s": 1e3, "m": 6e4, "h": 3.6e6}
-_PART = r"([0-9]+(?:\.[0-9]+)?) ?(ns|us|µs|ms|s|m|h)"
 _HOUR_MS, _DAY_MS = 3_600_000, 86_400_000
 _MICROSECONDS_MIN = 10**13
 """A timestamp below this value is read as milliseconds instead of microseconds.
@@ -51,9 +49,7 @@ _SPANS_MAX = 10_000
 Once this limit is reached, each remaining trace is returned with only the span that matched.
 """
 
-Duration = Annotated[
-    str, Field(max_length=40, pattern=f"^(?:{_PART})*$", description="such as 1.5s or 100ms")
-]
+Duration = Annotated[str, Field(max_length=40, description="such as 1.5s or 100ms")]
 Microseconds = Annotated[int, Field(ge=0, lt=10**16, description="microseconds since 1970")]
 
 
@@ -276,8 +272,13 @@ def _time_ms(given: int) -> int:
     return given // 1000 if given >= _MICROSECONDS_MIN else given
 
 
-def _duration_ms(text: str) -> float:
-    return sum(float(number) * _UNIT_MS[unit] for number, unit in re.findall(_PART, text))
+def _duration_ms(text: str, field: str) -> float:
+    try:
+        return 1000 * durationpy.from_str(text.replace(" ", "") or "0").total_seconds()
+    except durationpy.DurationError:
+        raise InvalidArgumentError(
+            f"{field} must be a duration, such as 1.5s or 100ms", field=field
+        ) from None
 
 
 def _conditions(tags: str) -> dict[str, object]:
@@ -309,8 +310,8 @@ async def _search(context: ApiContext, request: ApiRequest) -> Answer:
         queries.TracesQuery,
         service=search.service,
         name=search.operation,
-        min_ms=_duration_ms(search.minDuration),
-        max_ms=_duration_ms(search.maxDuration),
+        min_ms=_duration_ms(search.minDuration, "minDuration"),
+        max_ms=_duration_ms(search.maxDuration, "maxDuration"),
         limit=min(search.limit or _TRACES_MAX, _TRACES_MAX),
         **{"since": "2d", **_range(search.start // 1000, search.end // 1000)},
         **_conditions(search.tags),

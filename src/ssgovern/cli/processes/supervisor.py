@@ -22,6 +22,7 @@ from typing import Any
 from ssgovern.cli.exits import EXIT_INTERRUPTED, EXIT_OK
 from ssgovern.cli.processes import child
 from ssgovern.errors import ConfigError
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.processes import LEFT
 from ssgovern.server.node.node import NodeReady
@@ -53,7 +54,7 @@ class NodeProcessHandle:
         self._process: subprocess.Popen[bytes] | None = None
         self._socket: socket.socket | None = None
         self._started_s = 0.0
-        self._delay_s = 0.0
+        self._backoff: Backoff | None = None
 
     def __str__(self) -> str:
         return f"node {self.config.node.id} (process {self.number})"
@@ -114,8 +115,10 @@ class NodeProcessHandle:
     def schedule_restart(self) -> float:
         """Plan the next start; return the delay in seconds."""
         now_s = time.monotonic()
-        delay_s = 0.0 if now_s - self._started_s >= _STEADY_S else self._delay_s
-        self._delay_s = min(max(2 * delay_s, _FIRST_DELAY_S), _DELAY_S_MAX)
+        if self._backoff is None or now_s - self._started_s >= _STEADY_S:
+            self._backoff, delay_s = Backoff(first_s=_FIRST_DELAY_S, most_s=_DELAY_S_MAX), 0.0
+        else:
+            delay_s = self._backoff.next_pause_s()
         self.start_at_s = now_s + delay_s
         return delay_s
 

@@ -1,6 +1,7 @@
 """An HTTP client for external systems that the operator has configured.
 
-Redirects are not followed.
+Redirects are not followed. It builds on the SDK's exchange, because httpx has no deadline for a
+whole exchange, and a system that trickles its response would hold the collector's writer for ever.
 """
 
 from __future__ import annotations

@@ -25,7 +25,7 @@ ANY = "*"
 SIGNED_ON = "sso:"
 """The start of `password_hash` for a person who uses single sign-on; no password matches it."""
 IMPORTED = "nacos:"
-"""The start of `password_hash` for a user from Nacos. On an older node, no password matches it."""
+"""The start of `password_hash` for a user from Nacos."""
 BCRYPT_HASH = re.compile(r"\$2[aby]\$(0[4-9]|1[0-4])\$[./A-Za-z0-9]{21}[.Oeu][./A-Za-z0-9]{31}")
 """The hashes that can be imported. A higher cost would hold a thread for seconds."""
 ROLES_OF_NACOS = "from-nacos."

@@ -11,21 +11,21 @@ import json
 import logging
 import re
 import ssl
-import urllib.request
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from hashlib import sha256
-from http.client import HTTPException
 from pathlib import Path
 from typing import Any, NamedTuple
 
+import httpx
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.rules.language.model import JwtCheck, RuleSet
+from ssgovern.transport.outgoing_http import send_request
 
 _logger = logging.getLogger("ssgovern.gateway")
 
@@ -176,7 +176,7 @@ class CredentialWatcher:
         try:
             async with asyncio.timeout(FETCH_S):
                 found = await loop.run_in_executor(None, self._read_key_set, source)
-        except (OSError, ValueError, HTTPException) as error:
+        except (OSError, ValueError, httpx.TransportError) as error:
             reason = getattr(error, "strerror", "") or str(error) or "no answer in time"
             found = KeySet("", f"cannot read {_shown(source)}: {_shown(reason):.200}")
         stored = await loop.run_in_executor(None, self._through_cache, source, found)
@@ -281,12 +281,9 @@ def _read(path: Path) -> bytes:
 
 
 def _fetch(url: str) -> bytes:
-    # This opener follows no redirect, which could lead from HTTPS to HTTP.
-    opener = urllib.request.OpenerDirector()
-    for handler in ("Proxy", "Unknown", "HTTP", "HTTPS"):
-        opener.add_handler(getattr(urllib.request, f"{handler}Handler")())
-    opener.addheaders = [("user-agent", "ss-govern"), ("accept", "application/json")]
-    with opener.open(url, timeout=FETCH_S) as response:
-        if response.status != 200:
-            raise ValueError(f"status {response.status}")
-        return bytes(response.read(_BYTES_MAX))
+    headers = {"user-agent": "ss-govern", "accept": "application/json"}
+    tls = ssl.create_default_context()
+    reply = send_request(url, headers, tls=tls, timeout_s=FETCH_S, bytes_max=_BYTES_MAX)
+    if reply.status != 200:
+        raise ValueError(f"status {reply.status}")
+    return reply.body

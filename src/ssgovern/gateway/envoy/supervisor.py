@@ -20,6 +20,7 @@ from ssgovern.errors import ConfigError, UnavailableError
 from ssgovern.gateway.envoy.binary import EnvoyBinary
 from ssgovern.gateway.envoy.bootstrap import envoy_bootstrap
 from ssgovern.gateway.envoy.directory import AgentDirectory, try_lock
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.runtime.container import cores_max
 
 _POLL_S = 0.1
@@ -112,7 +113,8 @@ class EnvoySupervisor:
 
     async def keep_running(self) -> None:
         """Restart Envoy whenever it ends. Raises ConfigError if the first never came up."""
-        loop, pause_s = asyncio.get_running_loop(), 0.0
+        loop = asyncio.get_running_loop()
+        backoff = Backoff(first_s=_POLL_S, most_s=_RESTART_PAUSE_MAX_S)
         has_answered = self.is_adopted
         while True:
             started_s = loop.time()
@@ -126,10 +128,11 @@ class EnvoySupervisor:
                     f"{self._binary.path} ended at its start (see above). Name an Envoy of version"
                     " 1.40 or later with --envoy"
                 )
-            is_stable = loop.time() - started_s > _STABLE_S
-            pause_s = 0.0 if is_stable else min(2 * pause_s + _POLL_S, _RESTART_PAUSE_MAX_S)
             self._announce("Envoy has ended; starting it again")
-            await asyncio.sleep(pause_s)
+            if loop.time() - started_s > _STABLE_S:
+                backoff.reset()
+            else:
+                await asyncio.sleep(backoff.next_pause_s())
             try:
                 self.start()
             except ConfigError as error:

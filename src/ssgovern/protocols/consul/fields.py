@@ -5,9 +5,12 @@ Invariant: a value of the wrong type raises InvalidArgumentError, never another 
 
 from __future__ import annotations
 
-import re
+import math
 from collections.abc import Container
+from datetime import timedelta
 from typing import TypeVar
+
+import durationpy
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.server.api.foreign.http import parse_json
@@ -15,11 +18,6 @@ from ssgovern.server.api.foreign.http import parse_json
 T = TypeVar("T")
 
 NS_PER_MS = 1_000_000
-_UNITS_NS = {"ns": 1, "us": 10**3, "\u00b5s": 10**3, "\u03bcs": 10**3, "ms": 10**6, "s": 10**9} | {
-    "m": 60 * 10**9,
-    "h": 3600 * 10**9,
-}
-_PART = re.compile(r"([0-9]{1,19}(?:\.[0-9]{0,19})?|\.[0-9]{1,19})(ns|[u\u00b5\u03bc]s|ms|s|m|h)")
 _DURATION_CHARS_MAX = 64
 _TYPE_NAMES = {str: "text", int: "a whole number", bool: "true or false"} | {
     list: "a list",
@@ -29,18 +27,12 @@ _TYPE_NAMES = {str: "text", int: "a whole number", bool: "true or false"} | {
 
 def parse_duration_ms(text: str) -> int | None:
     """Parse a duration in Go's notation, such as `2m30s`; return None if it is not one."""
-    if text == "0":
-        return 0
-    if not 0 < len(text) <= _DURATION_CHARS_MAX:
+    if len(text) > _DURATION_CHARS_MAX or text.startswith("-"):
         return None
-    total_ns, at = 0.0, 0
-    while at < len(text):
-        part = _PART.match(text, at)
-        if part is None:
-            return None
-        total_ns += float(part[1]) * _UNITS_NS[part[2]]
-        at = part.end()
-    return -(-round(total_ns) // NS_PER_MS)
+    try:
+        return math.ceil(durationpy.from_str(text) / timedelta(milliseconds=1))
+    except durationpy.DurationError:
+        return None
 
 
 def parse_unsigned(text: str) -> int | None:

@@ -118,7 +118,7 @@ class NodeStatus:
     hot_path: str = ""
     """Whether the node runs the C version of its hot path: `compiled`, or else `pure Python`.
 
-    `pure Python` is followed by the reason. Older nodes leave this field empty.
+    `pure Python` is followed by the reason.
     """
 
 

@@ -14,6 +14,7 @@ import time
 from collections.abc import Mapping
 
 from ssgovern.errors import PermissionDeniedError, UnavailableError
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.telemetry import limits, posting
 from ssgovern.sdk.telemetry.collector_discovery import CollectorFinder
 from ssgovern.sdk.telemetry.outbox import ReportOutbox
@@ -34,7 +35,7 @@ class ReportSender:
     def __init__(self, finder: CollectorFinder) -> None:
         self._finder = finder
         self._salt = os.urandom(16)
-        self._paused: dict[str, tuple[float, float]] = {}
+        self._paused: dict[str, tuple[Backoff, float]] = {}
         """A collector is not tried for a while after a delivery to it has failed. This maps each
         such collector to the length of that pause and the time at which it ends.
         """
@@ -105,8 +106,9 @@ class ReportSender:
 
     def _on_failure(self, endpoint: CollectorEndpoint, error: UnavailableError) -> None:
         now_s = time.monotonic()
-        pause_s = min(max(2 * self._paused.get(endpoint.id, (0, 0))[0], _PAUSE_S_MIN), _PAUSE_S_MAX)
-        self._paused[endpoint.id] = pause_s, now_s + pause_s
+        first = Backoff(first_s=_PAUSE_S_MIN, most_s=_PAUSE_S_MAX), now_s
+        backoff, _ = self._paused.get(endpoint.id, first)
+        self._paused[endpoint.id] = backoff, now_s + backoff.next_pause_s()
         self._finder.is_doubted = True
         if self._failing_since_s is None:
             self._failing_since_s = now_s

@@ -62,7 +62,10 @@ _THROWN = (
 
 
 def decoded(raw: bytes) -> str:
-    """Decode UTF-8, or GBK if that explains more of the bytes. Other bytes become U+FFFD."""
+    """Decode UTF-8, or GBK if that explains more of the bytes. Other bytes become U+FFFD.
+
+    With one fixed encoding, a JVM on Chinese Windows would lose all its Chinese text by default.
+    """
     try:
         return raw.decode()
     except UnicodeDecodeError:

@@ -1,6 +1,6 @@
 """Chooses the remedy for a failed connection to a node by the `Cause` of its error.
 
-A failure without a cause, such as one that an older node reports, keeps the general remedy.
+A failure without a cause keeps the general remedy.
 """
 
 from __future__ import annotations

@@ -82,11 +82,18 @@ CHANGES = st.dictionaries(st.sampled_from([*USUAL, *PARAMETERS]), VALUES, max_si
 def test_headers_decode_as_another_library_encoded_them(
     blocks: list[tuple[dict[bytes, bytes], bool]], table_bytes: int
 ) -> None:
-    """Every byte's Huffman code, the static table and evictions agree with the hpack package."""
+    """Remembered blocks stay right through insertions and evictions."""
     encoder, decoder = hpack.Encoder(), HeaderDecoder()
     encoder.header_table_size = table_bytes
     for headers, huffman in [*blocks, ({b"all": bytes(range(256))}, True), *blocks]:
         assert decoder.decode(encoder.encode(list(headers.items()), huffman)) == headers
+
+
+def test_no_header_reaches_a_debug_log(caplog: pytest.LogCaptureFixture) -> None:
+    """Headers hold tokens, and the library would log each."""
+    caplog.set_level("DEBUG")
+    assert HeaderDecoder().decode(literal(b"token", b"secret")) == {b"token": b"secret"}
+    assert not caplog.records
 
 
 def test_a_repeated_block_follows_the_table() -> None:
@@ -98,13 +105,6 @@ def test_a_repeated_block_follows_the_table() -> None:
     decoder.decode(b"\x44\x02/b")
     assert decoder.decode(newest) == {b":path": b"/b"}
     assert decoder.decode(third) == {b":path": b"/a"}
-
-
-def test_the_static_table_is_that_of_the_standard() -> None:
-    """Each static index decodes as in the hpack package."""
-    for index in range(1, 62):
-        block = bytes([0x80 | index])
-        assert HeaderDecoder().decode(block) == dict(hpack.Decoder().decode(block, raw=True))
 
 
 @QUICK

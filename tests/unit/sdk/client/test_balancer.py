@@ -9,7 +9,7 @@ import pytest
 from stage import instance
 
 from ssgovern.model import Instance, Status
-from ssgovern.sdk.client.connecting.backoff import Backoff
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.client.following.balancer import AVOID_FIRST_S, AVOID_MOST_S, Balancer, Strategy
 
 

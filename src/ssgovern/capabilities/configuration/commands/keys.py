@@ -22,7 +22,7 @@ from ssgovern.server.health.nodes import facts_of
 from ssgovern.wire.pb import health_pb2
 
 NodeKeys = Mapping[int, health_pb2.KeyFacts | None]
-"""The keys of every member of the cluster; None for a node that is away or too old to report."""
+"""The keys of every member of the cluster; None for a node that is away."""
 
 _KEY_BYTES = 32
 _VERIFICATIONS_MAX = 10

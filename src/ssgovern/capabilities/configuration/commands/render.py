@@ -30,6 +30,7 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import visible
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import Instance
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.client.following.subscription import Subscription
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.config import Config
@@ -337,7 +338,7 @@ async def _update(sources: Sources, template: Template, output: Output) -> list[
 
 async def _keep_rendered(sources: Sources, template: Template, output: Output) -> None:
     """Update the file after each change, and with growing pauses after a failure."""
-    retry_s = _RETRY_FIRST_S
+    backoff = Backoff(first_s=_RETRY_FIRST_S, most_s=_RETRY_MAX_S)
     reported: list[str] = []
     while True:
         sources.changed.clear()
@@ -347,10 +348,11 @@ async def _keep_rendered(sources: Sources, template: Template, output: Output) -
                 _log(fault)
         if reported and not faults:
             _log("the file is up to date")
-        retry_s = min(2 * retry_s, _RETRY_MAX_S) if faults == reported else _RETRY_FIRST_S
+        if faults != reported:
+            backoff.reset()
         reported = faults
         with suppress(TimeoutError):
-            async with asyncio.timeout(retry_s if faults else None):
+            async with asyncio.timeout(backoff.next_pause_s() if faults else None):
                 await sources.changed.wait()
         await asyncio.sleep(_SETTLE_S)
 

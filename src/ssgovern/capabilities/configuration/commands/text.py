@@ -19,7 +19,7 @@ from ssgovern.capabilities.configuration.content.difference import (
     is_binary,
     side_by_side,
 )
-from ssgovern.capabilities.configuration.content.saved_files import read_saved
+from ssgovern.capabilities.configuration.content.saved_files import is_legacy, read_saved
 from ssgovern.capabilities.configuration.validating.validation import hidden
 from ssgovern.cli.output import columns_of, toned, visible
 from ssgovern.errors import (
@@ -115,7 +115,8 @@ async def is_secret(configuration: Configuration, group: str, name: str) -> bool
 def show_form(file: str, form: str) -> None:
     """Print the encoding and line endings that a file was converted from, if it was converted."""
     if form:
-        click.echo(f"{visible(file)}: converted from {form}", err=True)
+        remedy = ". To read it in another encoding, pass --encoding" if is_legacy(form) else ""
+        click.echo(f"{visible(file)}: converted from {form}{remedy}", err=True)
 
 
 def note_if_binary(old: bytes | None, new: bytes | None) -> bool:

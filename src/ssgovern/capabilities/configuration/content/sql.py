@@ -2,6 +2,9 @@
 
 Invariants: a statement that would change such a row, and a value that only a server can compute,
 are errors. No message quotes a value, because items hold passwords.
+
+sqlglot 30 reads the same values, but takes 2.4 s of CPU time for a dump of 2,000 items and 4.9 MB,
+where this takes 0.16 s. Its errors also quote the text around them.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+import click
+
+from ssgovern.capabilities.configuration.content.saved_files import is_legacy, read_saved
 from ssgovern.capabilities.rules.checking.documents import CheckedDocument, check_beside, check_text
 from ssgovern.capabilities.rules.checking.source import split_documents
 from ssgovern.cli.output import visible
@@ -14,7 +17,7 @@ from ssgovern.errors import InvalidArgumentError, LimitExceededError, SsGovernEr
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import RuleDocument
-from ssgovern.text import decode_text, looks_like
+from ssgovern.text import looks_like
 
 _SUFFIXES = (".yaml", ".yml", ".json")
 
@@ -40,14 +43,19 @@ def read_text(file: str) -> str:
     if len(raw) > most:
         raise LimitExceededError(f"a file has at most {most} bytes", field="file", limit=most)
     try:
-        text = decode_text(raw)
-    except UnicodeDecodeError:
-        text = "\0"
+        text, form = read_saved(raw)
+    except InvalidArgumentError:
+        text, form = "\0", ""
     if "\0" in text:
         raise InvalidArgumentError(
             f"this looks like {looks_like(raw)}: save it as UTF-8 text", field="file"
         )
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+    if form and not form.startswith(("UTF-8", "CR")):
+        remedy = (
+            ". If that is the wrong encoding, save the file as UTF-8" if is_legacy(form) else ""
+        )
+        click.echo(f"{visible(file)}: converted from {form}{remedy}", err=True)
+    return text
 
 
 def read_documents(paths: Sequence[str]) -> dict[DocumentName, LocalDocument]:

@@ -10,6 +10,8 @@ import re
 from dataclasses import dataclass, field
 from typing import Any
 
+import durationpy
+
 from ssgovern.capabilities.rules.importers.conversion import (
     Conversion,
     ForeignFields,
@@ -49,8 +51,6 @@ _RETRY_ON = {
     "retriable-4xx": ["409"],
     "retriable-status-codes": [],
 }
-_UNITS_S = {"h": 3600.0, "m": 60.0, "s": 1.0, "ms": 0.001}
-_PART = r"([0-9]{1,9}(?:\.[0-9]{1,9})?)(ms|h|m|s)"
 
 
 @dataclass(slots=True)
@@ -124,10 +124,10 @@ def _duration(fields: ForeignFields, name: str) -> str:
 
 
 def _seconds_in(fields: ForeignFields, name: str) -> float:
-    text = fields.text(name)
-    if not re.fullmatch(f"({_PART})*", text):
-        raise NotCarriedError(f"{name} is no duration")
-    return sum(float(count) * _UNITS_S[unit] for count, unit in re.findall(_PART, text))
+    try:
+        return durationpy.from_str(fields.text(name) or "0").total_seconds()
+    except durationpy.DurationError:
+        raise NotCarriedError(f"{name} is no duration") from None
 
 
 def _labels(fields: ForeignFields, name: str) -> Plain:

@@ -21,7 +21,7 @@ def refused_ratios(
     """Return the share of refused calls of each service that has enough calls.
 
     `calls` are those that telemetry measured. `sampled` are the refusals in the SDK's samples,
-    which older SDKs send too, and which include those of routes and lanes.
+    which include those of routes and lanes.
     """
     by_sdk, refused, unsent, sent, received = (Counter[str]() for _ in range(5))
     for each in counts:

@@ -18,6 +18,7 @@ from collections.abc import Callable
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance
 from ssgovern.model.topics import UNVERSIONED, Usage
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watches import Watches
@@ -163,15 +164,14 @@ class RulePairing:
         Polling is needed because their own push may never come: a topic's revision can advance
         without a change, and a deleted item is not pushed.
         """
-        pause_s = _LOOK_FIRST_S
+        backoff = Backoff(first_s=_LOOK_FIRST_S, most_s=_LOOK_MOST_S)
         while True:
-            await asyncio.sleep(pause_s)
+            await asyncio.sleep(backoff.next_pause_s())
             try:
                 await self._feed.look_for(self._missing())
             except SsGovernError as error:
                 _logger.debug("the rules of %s cannot be read: %s", self._view.key, error)
             self.step()
-            pause_s = min(2 * pause_s, _LOOK_MOST_S)
 
 
 def _without_departed(

@@ -1,6 +1,6 @@
 """What a client learns about its program after the hello, for the nodes' lists of clients.
 
-Invariant: a name that the program has chosen is never replaced. Older nodes ignore all of this.
+Invariant: a name that the program has chosen is never replaced.
 """
 
 from __future__ import annotations

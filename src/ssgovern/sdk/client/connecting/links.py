@@ -32,9 +32,9 @@ from ssgovern.errors import (
 )
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.addresses import Address
-from ssgovern.sdk.client.connecting.backoff import Backoff
 from ssgovern.sdk.client.connecting.credentials import FILE_CHECK_S, Credential
 from ssgovern.sdk.client.connecting.forked import kept_from_children
 from ssgovern.sdk.client.connecting.heartbeats import Beat, HeartbeatSchedule

@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 from ssgovern.errors import Retry, SsGovernError
 from ssgovern.runtime import Rng
-from ssgovern.sdk.client.connecting.backoff import Backoff
+from ssgovern.runtime.backoff import Backoff
 
 FIRST_S = 0.02
 MOST_S = 2.0

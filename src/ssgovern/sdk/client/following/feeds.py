@@ -18,8 +18,8 @@ from typing import NamedTuple, Protocol
 from ssgovern.errors import ErrorCode, Retry, SsGovernError
 from ssgovern.model import NodeId, Pattern, ServiceKey, shard_of
 from ssgovern.runtime import Runtime
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.runtime.tasks import TaskGroup
-from ssgovern.sdk.client.connecting.backoff import Backoff
 from ssgovern.sdk.client.connecting.shard_map import mask_of
 from ssgovern.sdk.client.following.applied import Applied
 from ssgovern.sdk.client.following.watch import Feed, ShardPattern

@@ -153,15 +153,6 @@ class AccessAdministration:
             raise UnsupportedTypeError("the controller cannot convert users: upgrade all nodes")
         return sentence
 
-    async def all_know_imported_users(self) -> bool:
-        """Whether every live node answers, and is new enough to log in users from Nacos."""
-        deadline = asyncio.get_running_loop().time() + _TIMEOUT_S
-        request = native_pb2.AccessRequest(question=native_pb2.AccessQuestion(uses=True))
-        answers, failed = await ask_all(
-            self._session, MessageType.ACCESS, request, native_pb2.AccessResponse, deadline
-        )
-        return not failed and all(each.knows_imported_users for each in answers)
-
     async def remove_user(self, name: str) -> str:
         """Remove a user and all its tokens."""
         return (await self._ask(native_pb2.AccessRequest(remove_user=name))).sentence

@@ -22,7 +22,7 @@ from ssgovern import limits
 from ssgovern.errors import DeadlineExceededError, ErrorCode, Retry, SsGovernError
 from ssgovern.model import Instance, ServiceKey, ShardId, shard_of
 from ssgovern.runtime import Runtime
-from ssgovern.sdk.client.connecting.backoff import Backoff
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.client.connecting.links import NodeLink, decode_or_fail
 from ssgovern.sdk.client.connecting.shard_map import ClientMap
 from ssgovern.sdk.client.registering.holdings import Holdings, in_batches

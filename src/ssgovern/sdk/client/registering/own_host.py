@@ -17,7 +17,7 @@ from ssgovern.errors import Retry, SsGovernError
 from ssgovern.model import Instance, ServiceKey, instance_id
 from ssgovern.model.hosts import is_loopback
 from ssgovern.runtime import Runtime
-from ssgovern.sdk.client.connecting.backoff import Backoff
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.client.connecting.shard_map import ClientMap
 from ssgovern.sdk.client.registering.holdings import Holdings
 from ssgovern.sdk.client.registering.registration import Registration

@@ -34,9 +34,9 @@ from ssgovern.model import (
     instance_id,
 )
 from ssgovern.model.health import CheckState
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.client import arguments
-from ssgovern.sdk.client.connecting.backoff import Backoff
 from ssgovern.sdk.client.connecting.session import ClientSession
 from ssgovern.sdk.client.operating.subscribers import Release
 from ssgovern.sdk.client.registering.checking import valid_checks

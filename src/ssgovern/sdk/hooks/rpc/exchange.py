@@ -16,6 +16,7 @@ from typing import Any, Literal, TypeAlias
 import grpc
 
 from ssgovern.errors import DeadlineExceededError, NoInstanceError, SsGovernError
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.hooks.exchange import Exchange, HeaderPairs, sooner
@@ -153,7 +154,7 @@ class RpcExchange(Exchange[Any]):
         self._is_unreachable = False
         self._began_s = time.monotonic()
         self._patience_s = timeout_s
-        self._pause_ms = _RECONNECT_MS
+        self._backoff: Backoff | None = None
         self.is_streaming = method.shape != "unary_unary"
         self.path = self.route = method.path
         self.rpc = method.path.removeprefix("/")
@@ -185,9 +186,9 @@ class RpcExchange(Exchange[Any]):
         is_unready = self._is_unreachable or isinstance(error.__cause__, NoInstanceError)
         if not (is_unready and self._options.get("wait_for_ready")):
             return None
-        pause_s = self._pause_ms / 1000.0
-        self._pause_ms = min(2 * self._pause_ms, _RECONNECT_MS_MAX)
-        return sooner(pause_s, self.time_remaining())
+        if self._backoff is None:
+            self._backoff = Backoff(first_s=_RECONNECT_MS / 1000, most_s=_RECONNECT_MS_MAX / 1000)
+        return sooner(self._backoff.next_pause_s(), self.time_remaining())
 
     def start_again(self) -> None:
         """Prepare for another call after such a pause. Raises the RPC's error if it has ended."""

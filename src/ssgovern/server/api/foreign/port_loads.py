@@ -5,7 +5,7 @@ of its clients' leases. A node with polling programs does so every ten seconds, 
 allow for them if it fails. A node with a late client asks for the others' clients twice a second
 (ADR 108). Otherwise a node asks the others only when it needs their state for a decision.
 
-None of this is stored. An older node rejects the request, and counts as absent.
+None of this is stored. A node that rejects the request counts as absent.
 """
 
 from __future__ import annotations

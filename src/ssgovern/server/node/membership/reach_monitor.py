@@ -2,7 +2,7 @@
 
 The node asks its peers for evidence, and `reach` judges it. Invariants:
 - A node only ever withdraws itself, so wrong evidence cannot evict another node.
-- A peer that does not answer, such as one of an older release, is never evidence against this node.
+- A peer that does not answer is never evidence against this node.
 - Nothing is sent while all links are steady.
 """
 

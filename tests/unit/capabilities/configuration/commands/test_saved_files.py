@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from ssgovern.capabilities.configuration.commands.apply import read_files
 from ssgovern.capabilities.configuration.content.saved_files import read_saved
+from ssgovern.capabilities.rules.commands.files import read_text as read_rules
 from ssgovern.errors import InvalidArgumentError
 
 CHINESE = "# 订单服务的数据库连接池\n名称: 订单\npool: 5\n"
@@ -84,7 +85,29 @@ def test_a_directory_may_mix_encodings(tmp_path: Path, capsys: pytest.CaptureFix
     (tmp_path / "new.yaml").write_bytes("a: 設定\n".encode())
     (tmp_path / "old.yaml").write_bytes("a: 設定\r\n".encode("big5"))
     assert read_files(tmp_path, "big5") == {"new.yaml": "a: 設定\n", "old.yaml": "a: 設定\n"}
-    assert capsys.readouterr().err == f"{tmp_path / 'old.yaml'}: converted from BIG5, CRLF\n"
+    assert capsys.readouterr().err == (
+        f"{tmp_path / 'old.yaml'}: converted from BIG5, CRLF."
+        " To read it in another encoding, pass --encoding\n"
+    )
+
+
+@pytest.mark.parametrize(
+    ("encoding", "notice"),
+    [
+        ("utf-8", ""),
+        ("utf-8-sig", ""),
+        ("utf-16", "converted from UTF-16 with BOM\n"),
+        ("utf-16-le", "converted from UTF-16\n"),
+        ("gbk", "converted from GBK. If that is the wrong encoding, save the file as UTF-8\n"),
+    ],
+)
+def test_a_file_of_rules_is_read_alike(
+    encoding: str, notice: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    text = "service: orders\nkind: limit\nrules:\n- {name: all, rate: 5/s, note: 订单服务的限流}\n"
+    (file := tmp_path / "rules.yaml").write_bytes(text.encode(encoding))
+    assert read_rules(str(file)) == text
+    assert capsys.readouterr().err == (notice and f"{file}: {notice}")
 
 
 @given(st.binary(max_size=40))

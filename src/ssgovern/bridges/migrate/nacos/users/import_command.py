@@ -183,11 +183,6 @@ async def _stored_users(access: AccessAdministration) -> access_pb2.AccessChange
             "this cluster has no access control, so it accepts every login. To require Nacos's"
             " logins, first create an admin with `ss-govern access init`"
         )
-    if not await access.all_know_imported_users():
-        raise InvalidArgumentError(
-            "a node does not answer, or is too old for imported users: see `ss-govern cluster"
-            " status`, and finish the upgrade first"
-        )
     return answer.state
 
 

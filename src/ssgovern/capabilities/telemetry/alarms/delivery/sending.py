@@ -10,15 +10,14 @@ import asyncio
 import smtplib
 import socket
 import ssl
-import urllib.request
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from functools import partial
-from http.client import HTTPException
 from pathlib import Path
-from urllib.error import URLError
 from urllib.parse import urlsplit
+
+import httpx
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.alarms.delivery import messages
@@ -36,14 +35,16 @@ from ssgovern.capabilities.telemetry.alarms.delivery.receivers import (
 )
 from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, Sendable
 from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
-from ssgovern.model.hosts import is_loopback
 from ssgovern.model.namespaces import NamespaceNames
 from ssgovern.runtime.file_reader import FileReader
 from ssgovern.sdk.calls.retry_after import retry_after_s
 from ssgovern.sdk.telemetry.collectors import COLLECTORS
+from ssgovern.transport.outgoing_http import send_request
 from ssgovern.transport.tls_context import trusting_context
 
 _ANSWER_BYTES_MAX = 4 << 10
+_NOT_SENT = httpx.ConnectError, httpx.ConnectTimeout, httpx.ProxyError, httpx.WriteTimeout
+"""The errors that come before the whole request has been written."""
 _WAIT_HEADERS = ("retry-after", "x-ogw-ratelimit-reset")
 """The second is Feishu's."""
 _MAIL_PORTS = {"smtp": 25, "smtp+starttls": 587, "smtps": 465}
@@ -165,30 +166,26 @@ def _describe(receiver: AlarmReceiver, error: object) -> str:
 
 def _post(draft: MessageDraft, timeout_s: float) -> SendResult:
     receiver, (url, headers, body) = draft.receiver, request_for(draft)
-    # Unlike the default opener, this one neither follows redirects nor raises on an error status.
-    opener = urllib.request.OpenerDirector()
-    opener.add_handler(urllib.request.HTTPHandler())
-    if not is_loopback(urlsplit(url).hostname or ""):
-        opener.add_handler(urllib.request.ProxyHandler())
-    opener.add_handler(urllib.request.UnknownHandler())
-    if url.startswith("https:"):
-        try:
-            opener.add_handler(urllib.request.HTTPSHandler(context=_tls(receiver)))
-        except OSError as error:
-            return SendResult("retry", f"cannot load ca_file: {_describe(receiver, error)}")
     try:
-        with opener.open(urllib.request.Request(url, body, headers), timeout=timeout_s) as answer:
-            result = result_of(receiver, answer.status, answer.read(_ANSWER_BYTES_MAX))
-            waits = (answer.headers.get(each, "") for each in _WAIT_HEADERS)
-            return result._replace(wait_s=max(retry_after_s(e, draft.now_ms / 1000) for e in waits))
-    except URLError as error:
-        # `URLError` is raised only before the whole request has been written, so the message has
-        # not arrived and can be retried.
-        return SendResult("retry", AlarmSentence.CANNOT_CONNECT(_describe(receiver, error.reason)))
+        tls = (
+            _tls(receiver) if url.startswith("https:") else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        )
+    except OSError as error:
+        return SendResult("retry", f"cannot load ca_file: {_describe(receiver, error)}")
+    try:
+        reply = send_request(
+            url, headers, body, tls=tls, timeout_s=timeout_s, bytes_max=_ANSWER_BYTES_MAX
+        )
+    except _NOT_SENT as error:
+        return SendResult("retry", AlarmSentence.CANNOT_CONNECT(_describe(receiver, error)))
     except ValueError as error:
         return SendResult("failed", f"the url is not usable: {_describe(receiver, error)}")
-    except (OSError, HTTPException) as error:
+    except httpx.TransportError as error:
         return SendResult("unknown", AlarmSentence.NO_ANSWER(_describe(receiver, error)))
+    waits = (
+        retry_after_s(reply.headers.get(name, ""), draft.now_ms / 1000) for name in _WAIT_HEADERS
+    )
+    return result_of(receiver, reply.status, reply.body)._replace(wait_s=max(waits))
 
 
 def _send_mail(draft: MessageDraft, timeout_s: float) -> SendResult:

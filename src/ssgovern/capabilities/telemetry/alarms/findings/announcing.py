@@ -30,6 +30,7 @@ from ssgovern.capabilities.telemetry.alarms.wording import AlarmSentence
 from ssgovern.capabilities.telemetry.service import TelemetryService
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.errors import SsGovernError
+from ssgovern.runtime.backoff import Backoff
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.health.placement import stands_alone
@@ -57,7 +58,7 @@ class FindingAnnouncer:
         self.sender.console_url = context.service.console_url
         self._contact = ControllerContact(context.config.data_dir)
         self._failures: dict[str, str] = {}
-        self._pauses_s: dict[str, float] = {}
+        self._backoffs: dict[str, Backoff] = {}
         self._next_s: dict[str, float] = {}
         """By receiver or heartbeat: the earliest time of the next attempt."""
         self._start_over()
@@ -127,10 +128,10 @@ class FindingAnnouncer:
             result.outcome == "unknown" and not receiver.repeat_if_unsure
         ):
             self._watch.on_sent(name, notices)
-            self._pauses_s.pop(name, None)
+            self._backoffs.pop(name, None)
         else:
-            pause_s = min(_PAUSE_S_MAX, 2 * self._pauses_s.get(name, self._round_s / 2))
-            self._pauses_s[name] = pause_s
+            first = Backoff(first_s=min(self._round_s, _PAUSE_S_MAX), most_s=_PAUSE_S_MAX)
+            pause_s = self._backoffs.setdefault(name, first).next_pause_s()
             self._next_s[name] = _now_s() + max(pause_s, min(result.wait_s, _WAIT_S_MAX))
 
     async def _synchronize(self) -> None:
