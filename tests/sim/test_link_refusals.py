@@ -321,7 +321,7 @@ def test_a_node_that_never_reads_its_answers_is_closed() -> None:
         await asyncio.sleep(0.1)
         response = peer_pb2.PeerHelloResponse.FromString(bytes(line.received[HEADER.size :]))
         challenge = handshake.challenge_of(request, response)
-        line.transport.write(proof(handshake.dialler_proof(identity_of(9), challenge, None).proof))
+        line.transport.write(proof(handshake.dialler_proof(identity_of(9), challenge).proof))
         await asyncio.sleep(0.1)
         line.transport.pause_reading()
         line.transport.write(QUESTION * 3)

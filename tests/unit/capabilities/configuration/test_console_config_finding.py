@@ -14,9 +14,7 @@ from support.access_site import Guarded, bearer
 from test_console_config import reviewed, send
 
 from ssgovern import limits
-from ssgovern.capabilities.configuration import finding
 from ssgovern.capabilities.configuration.secrets import Keys
-from ssgovern.errors import UnsupportedTypeError
 from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.server.api.http.console.console import Console
@@ -91,21 +89,6 @@ def test_a_restricted_user_finds_and_counts_only_its_items(site: Guarded) -> Non
     for action in ("export", "delete"):
         form = {"ticked": " ".join(ITEMS), "download": "yes"}
         assert send(site, f"/review/config/{action}", form, "shop").status_code == 403
-
-
-def test_the_list_works_while_a_node_is_not_upgraded(
-    site: Guarded, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """It then shows one group, and says so."""
-
-    def unknown(*_arguments: object) -> None:
-        raise UnsupportedTypeError("no such operation")
-
-    for name in ("find_items", "count_items"):
-        monkeypatch.setattr(finding, name, unknown)
-    html = page(site, "ns=prod")
-    assert listed(html) == ITEMS[:1]
-    assert "Until all nodes are upgraded" in html
 
 
 def test_actions_on_ticked_items_name_what_they_leave_out(site: Guarded) -> None:

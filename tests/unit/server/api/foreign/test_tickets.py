@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import hmac
-import json
 from base64 import urlsafe_b64encode
 from pathlib import Path
 
@@ -12,7 +11,6 @@ import pytest
 from support.foreign import GUARDED, Served, with_protocols
 from support.nacos_clients import nacos_port
 
-from ssgovern.core.controller.access import SIGNED_ON
 from ssgovern.errors import ConfigError, UnauthenticatedError
 from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.operating.access import AccessAdministration
@@ -167,12 +165,6 @@ def test_tickets_survive_when_a_single_node_founds_a_cluster() -> None:
     assert Issuer(b"one").accepts(node.issue())
 
 
-def upgraded_ticket(now_ms: int) -> str:
-    node = Issuer(b"one")
-    node.now_ms = now_ms
-    return node.issue()
-
-
 def test_a_damaged_file_of_keys_stops_the_start() -> None:
     """The error says what to do and quotes no key."""
     node = Issuer()
@@ -182,7 +174,7 @@ def test_a_damaged_file_of_keys_stops_the_start() -> None:
 
 
 def test_what_a_backup_holds_makes_no_ticket(tmp_path: Path) -> None:
-    """No port accepts a ticket from the password hash, but for Nacos's just after an upgrade."""
+    """No port accepts a ticket from the password hash, also after a restart."""
     issued: list[str] = []
 
     async def statuses(served: Served, ticket: str) -> list[int]:
@@ -206,23 +198,9 @@ def test_what_a_backup_holds_makes_no_ticket(tmp_path: Path) -> None:
         assert await statuses(served, issued[0]) == [200, 200]
         assert await statuses(served, forged(served, 60_000)) == [403, 403]
 
-    async def upgraded(served: Served) -> None:
+    async def restarted(served: Served) -> None:
         assert await statuses(served, issued[0]) == [200, 200]
-        assert await statuses(served, forged(served, LIFE_MS)) == [200, 403]
-        assert await statuses(served, forged(served, 2 * LIFE_MS)) == [403, 403]
+        assert await statuses(served, forged(served, LIFE_MS)) == [403, 403]
 
     with_protocols(tmp_path, "nacos consul", fresh, GUARDED | {"nacos.port": str(nacos_port())})
-    identity = tmp_path / "data" / "node.json"
-    fields = json.loads(identity.read_text())
-    assert fields.pop("upgraded_at_ms") == 0
-    identity.write_text(json.dumps(fields))
-    with_protocols(tmp_path, "nacos consul", upgraded, GUARDED | {"nacos.port": str(nacos_port())})
-    assert json.loads(identity.read_text())["upgraded_at_ms"] > 0
-
-
-def test_a_person_who_signs_on_has_no_ticket(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Their hash follows from public facts."""
-    issuer = Issuer(b"secret")
-    assert issuer.accepts(issuer.issue())
-    monkeypatch.setattr(OnlyAnn, "password_hash", lambda *_: f"{SIGNED_ON}digest")
-    assert not issuer.accepts(issuer.issue())
+    with_protocols(tmp_path, "nacos consul", restarted, GUARDED | {"nacos.port": str(nacos_port())})
