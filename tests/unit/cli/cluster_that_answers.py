@@ -16,7 +16,7 @@ from ssgovern.errors import InvalidArgumentError, SsGovernError, UnsupportedType
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.wire.codec import encode, error_to_wire
 from ssgovern.wire.frames import Frame, Kind, MessageType, encode_message
-from ssgovern.wire.pb import native_pb2
+from ssgovern.wire.pb import health_pb2, native_pb2
 
 
 class FakeCluster:
@@ -79,8 +79,12 @@ class FakeCluster:
                 return native_pb2.HeartbeatResponse()
             case MessageType.GOODBYE:
                 return native_pb2.GoodbyeResponse()
+            case MessageType.SHARD_MAP:
+                return native_pb2.ShardMapUpdate()
+            case MessageType.HEALTH:
+                return health_pb2.HealthResponse()
             case MessageType.STATUS:
-                return native_pb2.StatusResponse(node_id=1, version="0.1.0")
+                return native_pb2.StatusResponse(node_id=1, version="0.9.0")
             case MessageType.CLUSTER_STATUS:
                 if not self.statuses:
                     raise InvalidArgumentError("this node is not part of a cluster")
