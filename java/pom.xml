@@ -45,6 +45,12 @@
       <groupId>org.springframework.cloud</groupId>
       <artifactId>spring-cloud-starter-loadbalancer</artifactId>
     </dependency>
+    <!-- Shaded into the jar. It is optional, so that applications do not inherit it. -->
+    <dependency>
+      <groupId>com.fasterxml.jackson.core</groupId>
+      <artifactId>jackson-core</artifactId>
+      <optional>true</optional>
+    </dependency>
 
     <!-- Hooked into if the application has them. -->
     <dependency>
@@ -297,10 +303,50 @@
         <artifactId>maven-jar-plugin</artifactId>
         <version>3.4.2</version>
         <configuration>
+          <!-- Otherwise a second build would shade the shaded jar. -->
+          <forceCreation>true</forceCreation>
           <excludes>
             <!-- A declaration of Boot 4 that only the compiler needs. -->
             <exclude>org/**</exclude>
           </excludes>
+        </configuration>
+      </plugin>
+      <plugin>
+        <artifactId>maven-shade-plugin</artifactId>
+        <version>3.6.0</version>
+        <executions>
+          <execution>
+            <goals>
+              <goal>shade</goal>
+            </goals>
+          </execution>
+        </executions>
+        <configuration>
+          <createDependencyReducedPom>false</createDependencyReducedPom>
+          <artifactSet>
+            <includes>
+              <include>com.fasterxml.jackson.core:jackson-core</include>
+            </includes>
+          </artifactSet>
+          <relocations>
+            <!-- A shorter pattern would also rename the application's Jackson in our strings. -->
+            <relocation>
+              <pattern>com.fasterxml.jackson.core</pattern>
+              <shadedPattern>io.ssgovern.shaded.jackson</shadedPattern>
+            </relocation>
+          </relocations>
+          <filters>
+            <!-- Only the classes for Java 8, the licences, and the version for scanners. -->
+            <filter>
+              <artifact>com.fasterxml.jackson.core:jackson-core</artifact>
+              <includes>
+                <include>com/**</include>
+                <include>META-INF/*LICENSE*</include>
+                <include>META-INF/*NOTICE*</include>
+                <include>META-INF/maven/**</include>
+              </includes>
+            </filter>
+          </filters>
         </configuration>
       </plugin>
       <plugin>

@@ -95,7 +95,7 @@ class Site:
             "spring.cloud.inetutils.ignored-interfaces=.*\n"
         )
         jars = [e for e in (BUILT / release / "lib").iterdir() if "starter-bootstrap" not in e.name]
-        jars += (ROOT / "java/target").glob("*.jar") if has_starter else []
+        jars += (ROOT / "java/target").glob("ss-govern-*.jar") if has_starter else []
         path = ":".join(map(str, [BUILT / release / "classes", *sorted(jars)]))
         java = "java -XX:TieredStopAtLevel=1 -XX:+UseSerialGC"
         program = self.start(str(port), f"{java} -cp {path} probe.Settings --server.port={port}")

@@ -6,6 +6,7 @@ import json
 import re
 import subprocess
 import sys
+import zipfile
 from collections.abc import Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -20,7 +21,7 @@ from harness.spring_programs import (
     route_to_stock,
     spring_site,
 )
-from installers.spring import JAVA_8, ROOT, STARTER_ON_BOOT_2
+from installers.spring import BUILT, JAVA_8, ROOT, STARTER_ON_BOOT_2
 from support.ports import free_port
 from support.proxies import Traffic, get
 from support.roles import token_with
@@ -30,6 +31,7 @@ pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 
 both = pytest.mark.parametrize("release", ["boot2", "boot3"])
 
+_STARTER = "ss-govern-spring-boot-starter"
 _IN_GRAY = {"baggage": "ssg.lane=gray"}
 _BASE, _GRAY = (200, "stock-base[]"), (200, "stock-gray[gray]")
 _FEIGN = {"boot2": "feign", "boot3": "spring.cloud.openfeign"}
@@ -72,6 +74,22 @@ def test_the_starters_own_tests_pass_on_java_8() -> None:
     subprocess.run([*maven, "test-compile"], check=True)
     older = *STARTER_ON_BOOT_2, f"-Djvm={JAVA_8}"
     subprocess.run([*maven, *older, "surefire:test"], check=True)
+
+
+def test_the_jar_neither_uses_nor_replaces_the_applications_jackson() -> None:
+    """Its own copy has another package name, and applications inherit no dependency for it."""
+    [path] = (BUILT / "boot3/target/dependency").glob("ss-govern-*.jar")
+    with zipfile.ZipFile(path) as jar:
+        classes = {name: jar.read(name) for name in jar.namelist() if name.endswith(".class")}
+        pom = jar.read(f"META-INF/maven/io.ssgovern/{_STARTER}/pom.xml").decode()
+        assert b"Jackson" in jar.read("META-INF/NOTICE")
+    assert all(name.startswith("io/ssgovern/") for name in classes)
+    assert [name for name, code in classes.items() if b"com/fasterxml" in code] == []
+    # The starter recognises the exceptions of the application's Jackson by their names.
+    assert b"com.fasterxml.jackson: " in classes["io/ssgovern/spring/servers/FailureOrigins.class"]
+    dependencies = re.findall("(?s)<dependency>.*?</dependency>", pom)
+    [inherited] = [each for each in dependencies if not re.search("<scope>|<optional>", each)]
+    assert "spring-cloud-starter-loadbalancer" in inherited
 
 
 @both

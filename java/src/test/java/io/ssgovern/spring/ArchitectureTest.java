@@ -22,6 +22,7 @@ import org.junit.jupiter.api.Test;
 /** The packages are layers, as the root's package-info.java lists them. */
 class ArchitectureTest {
   private static final String ROOT = "io.ssgovern.spring";
+  private static final String SHADED = "com.fasterxml.jackson.core..";
   private static final String CORE = "json runtime rules limits breakers records calls";
   private static final List<String> LOWEST_FIRST =
       Arrays.asList(
@@ -68,7 +69,20 @@ class ArchitectureTest {
             Stream.of(CORE.split(" ")).map(each -> ROOT + "." + each).toArray(String[]::new))
         .should()
         .onlyDependOnClassesThat()
-        .resideInAnyPackage("java..", "javax.net.ssl", "org.apache.commons.logging", ROOT + "..")
+        .resideInAnyPackage(
+            "java..", "javax.net.ssl", "org.apache.commons.logging", SHADED, ROOT + "..")
+        .check(CLASSES);
+  }
+
+  /** In the jar, these classes are the starter's own copy, and never the application's. */
+  @Test
+  void onlyOnePackageUsesTheShadedLibrary() {
+    noClasses()
+        .that()
+        .resideOutsideOfPackage(ROOT + ".json")
+        .should()
+        .dependOnClassesThat()
+        .resideInAPackage(SHADED)
         .check(CLASSES);
   }
 

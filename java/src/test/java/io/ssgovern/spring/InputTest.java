@@ -34,6 +34,12 @@ class InputTest {
     assertEquals("\n/A", Json.parse(" { \"k\" : \"\\n\\/\\u0041\" } ").text("k"));
   }
 
+  @Test
+  void parsedValuesAreWrittenAsTheyCame() {
+    String text = "{\"a\":[1,0.5,Infinity,null,true],\"b\":{},\"c\":1700000000000}";
+    assertEquals(text, Json.write(Json.parse(text)));
+  }
+
   @ParameterizedTest
   @ValueSource(
       strings = {"", "<html>Bad gateway</html>", "{\"a\":", "[1,", "{\"a\":\"\\x\"}", "[,]"})

@@ -1,5 +1,13 @@
 package io.ssgovern.spring.json;
 
+import com.fasterxml.jackson.core.JsonFactory;
+import com.fasterxml.jackson.core.JsonGenerator;
+import com.fasterxml.jackson.core.JsonParser;
+import com.fasterxml.jackson.core.JsonToken;
+import com.fasterxml.jackson.core.json.JsonReadFeature;
+import com.fasterxml.jackson.core.json.JsonWriteFeature;
+import java.io.IOException;
+import java.io.StringWriter;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
@@ -9,22 +17,58 @@ import java.util.Map;
 import java.util.function.Function;
 import java.util.stream.Collectors;
 
-/** A JSON value. Applications differ in their JSON library, so the starter relies on none. */
+/** A JSON value. Every number is a double. */
 public final class Json {
+  /** Nodes write an infinite number as Python does, and the disk cache must keep it a number. */
+  private static final JsonFactory JACKSON =
+      JsonFactory.builder()
+          .enable(JsonReadFeature.ALLOW_NON_NUMERIC_NUMBERS)
+          .disable(JsonWriteFeature.WRITE_NAN_AS_STRINGS)
+          .build();
+
   public final Object value;
 
   public Json(Object value) {
     this.value = value;
   }
 
-  private static final int DEPTH_MAX = 200;
-
   /** Throws IllegalArgumentException if the text is no JSON. */
   public static Json parse(String text) {
-    try {
-      return new Parser(text).value(0);
-    } catch (IndexOutOfBoundsException | NumberFormatException e) {
-      throw new IllegalArgumentException("malformed JSON", e);
+    try (JsonParser parser = JACKSON.createParser(text)) {
+      if (parser.nextToken() == null) {
+        throw new IllegalArgumentException("malformed JSON: the text is empty");
+      }
+      return read(parser);
+    } catch (IOException e) {
+      // Jackson's message quotes the text, which may be a secret item.
+      throw new IllegalArgumentException("malformed JSON");
+    }
+  }
+
+  private static Json read(JsonParser parser) throws IOException {
+    switch (parser.currentToken()) {
+      case START_OBJECT:
+        Map<String, Json> members = new LinkedHashMap<>();
+        for (String name = parser.nextFieldName(); name != null; name = parser.nextFieldName()) {
+          parser.nextToken();
+          members.put(name, read(parser));
+        }
+        return new Json(members);
+      case START_ARRAY:
+        List<Json> elements = new ArrayList<>();
+        while (parser.nextToken() != JsonToken.END_ARRAY) {
+          elements.add(read(parser));
+        }
+        return new Json(elements);
+      case VALUE_STRING:
+        return new Json(parser.getText());
+      case VALUE_TRUE:
+      case VALUE_FALSE:
+        return new Json(parser.getBooleanValue());
+      case VALUE_NULL:
+        return new Json(null);
+      default:
+        return new Json(parser.getDoubleValue());
     }
   }
 
@@ -39,26 +83,36 @@ public final class Json {
 
   /** Encodes parsed values, maps, collections, strings, numbers and booleans. */
   public static String write(Object value) {
-    if (value instanceof Json) {
-      return write(((Json) value).value);
-    } else if (value instanceof Map) {
-      return ((Map<?, ?>) value)
-          .entrySet().stream()
-              .map(each -> write(each.getKey()) + ":" + write(each.getValue()))
-              .collect(Collectors.joining(",", "{", "}"));
-    } else if (value instanceof Collection) {
-      return ((Collection<?>) value)
-          .stream().map(Json::write).collect(Collectors.joining(",", "[", "]"));
-    } else if (value instanceof String) {
-      StringBuilder quoted = new StringBuilder("\"");
-      for (char each : ((String) value).toCharArray()) {
-        boolean isPlain = each >= ' ' && each != '"' && each != '\\';
-        quoted.append(isPlain ? each : String.format("\\u%04x", (int) each));
-      }
-      return quoted.append('"').toString();
+    StringWriter text = new StringWriter();
+    try (JsonGenerator generator = JACKSON.createGenerator(text)) {
+      write(value, generator);
+    } catch (IOException e) {
+      throw new IllegalArgumentException(e);
     }
-    boolean isWhole = value instanceof Double && (Double) value == ((Double) value).longValue();
-    return isWhole ? Long.toString(((Double) value).longValue()) : String.valueOf(value);
+    return text.toString();
+  }
+
+  private static void write(Object value, JsonGenerator generator) throws IOException {
+    if (value instanceof Json) {
+      write(((Json) value).value, generator);
+    } else if (value instanceof Map) {
+      generator.writeStartObject();
+      for (Map.Entry<?, ?> member : ((Map<?, ?>) value).entrySet()) {
+        generator.writeFieldName((String) member.getKey());
+        write(member.getValue(), generator);
+      }
+      generator.writeEndObject();
+    } else if (value instanceof Collection) {
+      generator.writeStartArray();
+      for (Object element : (Collection<?>) value) {
+        write(element, generator);
+      }
+      generator.writeEndArray();
+    } else if (value instanceof Double && (Double) value == ((Double) value).longValue()) {
+      generator.writeNumber(((Double) value).longValue());
+    } else {
+      generator.writeObject(value);
+    }
   }
 
   public Json get(String name) {
@@ -106,68 +160,5 @@ public final class Json {
           .forEach((name, each) -> found.put((String) name, read.apply((Json) each)));
     }
     return found;
-  }
-
-  private static final class Parser {
-    private final String text;
-    private int at;
-
-    Parser(String text) {
-      this.text = text;
-    }
-
-    Json value(int depth) {
-      if (depth > DEPTH_MAX) {
-        throw new IllegalArgumentException("JSON is nested too deeply");
-      } else if (skip("{")) {
-        Map<String, Json> map = new LinkedHashMap<>();
-        for (; !skip("}"); skip(",")) {
-          String name = String.valueOf(value(depth + 1).value);
-          skip(":");
-          map.put(name, value(depth + 1));
-        }
-        return new Json(map);
-      } else if (skip("[")) {
-        List<Json> list = new ArrayList<>();
-        for (; !skip("]"); skip(",")) {
-          list.add(value(depth + 1));
-        }
-        return new Json(list);
-      } else if (skip("\"")) {
-        return new Json(string());
-      }
-      int start = at;
-      while (",]} \t\r\n".indexOf(text.charAt(at)) < 0) {
-        at++;
-      }
-      String word = text.substring(start, at);
-      if ("true".equals(word) || "false".equals(word)) {
-        return new Json(Boolean.valueOf(word));
-      }
-      return new Json("null".equals(word) ? null : Double.valueOf(word));
-    }
-
-    private String string() {
-      StringBuilder found = new StringBuilder();
-      for (char each = text.charAt(at++); each != '"'; each = text.charAt(at++)) {
-        if (each != '\\') {
-          found.append(each);
-        } else if (text.charAt(at++) == 'u') {
-          found.append((char) Integer.parseInt(text.substring(at, at += 4), 16));
-        } else {
-          found.append("\"\\/\b\f\n\r\t".charAt("\"\\/bfnrt".indexOf(text.charAt(at - 1))));
-        }
-      }
-      return found.toString();
-    }
-
-    private boolean skip(String token) {
-      while (text.charAt(at) <= ' ') {
-        at++;
-      }
-      boolean isThere = text.startsWith(token, at);
-      at += isThere ? 1 : 0;
-      return isThere;
-    }
   }
 }

@@ -1,2 +1,5 @@
-/** Reads and writes JSON, so that the starter brings no library for it. */
+/**
+ * Reads and writes JSON. Applications differ in their JSON library, so the jar contains its own
+ * copy of jackson-core under another package name.
+ */
 package io.ssgovern.spring.json;
