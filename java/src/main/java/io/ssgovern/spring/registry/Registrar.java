@@ -52,11 +52,6 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
   /** An overloaded node lets no lease expire, and each retry costs it a connection. */
   private static final long OVERLOADED_RETRY_FACTOR = 6;
 
-  /**
-   * No instance has this id, so its drain shows whether a drain is allowed, and changes nothing.
-   */
-  private static final String NO_INSTANCE = "check-of-the-right-to-drain";
-
   /** Spring Cloud's own switch, which {@code @EnableDiscoveryClient(autoRegister)} sets too. */
   private static final String AUTOMATIC = "spring.cloud.service-registry.auto-registration.enabled";
 
@@ -90,7 +85,6 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
 
   private volatile long drainedNs = System.nanoTime();
   private String sentStatus;
-  private boolean isDrainChecked;
   private boolean hasWarnedOfItems;
   private Class<?> failure;
 
@@ -252,9 +246,6 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
         register();
       }
       if (lease.isHeld()) {
-        if (!isDrainChecked) {
-          checkDrain();
-        }
         if (failure != null) {
           LOG.info("the nodes hold this instance again");
         }
@@ -357,21 +348,6 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     String place = " in namespace " + settings.namespace() + ", group " + settings.group();
     place += "up".equals(sentStatus) ? "" : "; it gets no calls while it refuses traffic";
     LOG.info("registered " + instance.getServiceId() + " at " + instance.getInstanceId() + place);
-  }
-
-  private void checkDrain() throws IOException {
-    try {
-      nodes.send(
-          "POST", instances + NO_INSTANCE + "/drain", Json.object(), lease.token, Duration.ZERO);
-    } catch (Nodes.RejectedException e) {
-      if (e.status == 403) {
-        LOG.error(
-            "the token may not drain this instance, so a stop cannot wait for callers; upgrade"
-                + " the nodes, or grant the right: "
-                + e.getMessage());
-      }
-    }
-    isDrainChecked = true;
   }
 
   /** Drains and deregisters. If both fail, the lease is no longer renewed. */

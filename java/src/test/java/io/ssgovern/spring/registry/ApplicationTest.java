@@ -135,11 +135,11 @@ class ApplicationTest extends Fixture {
   }
 
   @Test
-  void rightToDrainIsCheckedAtStartAndAnInstanceLeavesWithoutIt() {
+  void instanceLeavesAlthoughItsDrainIsRejected() {
     failures.put("POST drain", 403);
     start("ssgovern.port", 80);
-    assertEquals(1, sent("POST drain").size());
     context.close();
+    assertEquals(1, sent("POST drain").size());
     assertEquals(1, sent("DELETE 127.0.0.1:80").size());
   }
 
