@@ -160,7 +160,7 @@ def test_feigns_fallback_reads_a_marked_response(watched: Watched, release: str)
 
 
 def test_the_way_back_marks_nothing(watched: Watched) -> None:
-    """With `failures.enabled=false`, a call counts by its status, as it did in 0.8.0."""
+    """With `failures.enabled=false`, a call counts by its status."""
     app = members(watched, "unmarked", _BY_CODE, "ssgovern.failures.enabled=false").registered()
     assert [answer(watched, app, f"/{each}")[2] for each in _FAULTS] == [False] * 4
     becomes(lambda: watched.counts("status", service="unmarked"), {"2xx": (4, 0)})

@@ -49,12 +49,12 @@ class Admission(NamedTuple):
 
 ADMISSIONS = (
     Admission(
-        "alibaba boot2 starter starter070", ONE_NODE, "transactions",
+        "alibaba boot2 starter starter090", ONE_NODE, "transactions",
         "Seata fails a transaction whose node or shard is unavailable.",
         most=10, seconds=30, of="repair", manual="reference/client-faults.md#faults",
     ),
     Admission(
-        "alibaba boot2 starter starter070", OUTAGES, "transactions",
+        "alibaba boot2 starter starter090", OUTAGES, "transactions",
         "No transaction can commit without a majority, and Seata reconnects every 10 s.",
         most=150, seconds=60, of="repair", manual="reference/client-faults.md#faults",
     ),

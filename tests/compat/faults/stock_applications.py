@@ -24,7 +24,7 @@ PAGE_OF_SETTINGS = {
 }
 _JAVA = "java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
 _FOR_SEATA_1 = "--add-opens=java.base/java.lang=ALL-UNNAMED"
-_OF_RELEASES = {"starter070": "ssgovern.auto-setup=true\n", "full080": "ssgovern.mode=full\n"}
+_OF_RELEASES = {"full090": "ssgovern.mode=full\n"}
 """What a released starter needs besides the manual's settings."""
 
 
@@ -108,9 +108,9 @@ ALL = (
     Application("full2", "reference/client-faults", "full"),
     Application("full3", "reference/client-faults", "full"),
     Application("full4", "reference/client-faults", "full"),
-    # The released starters. That of 0.7.0 has neither imports nor limits of its own.
-    Application("starter070", "nacos", "alibaba starter", "shop"),
-    Application("full080", "reference/client-faults", "full"),
+    # The released starter: with its defaults beside Sentinel, and alone.
+    Application("starter090", "nacos", "alibaba starter", "shop"),
+    Application("full090", "reference/client-faults", "full"),
 )
 
 
