@@ -562,11 +562,11 @@ def import_rules(
 
 
 def _warn_of_lost(text: str) -> None:
-    """Name the imported rules that a Java application would not get back."""
+    """Name the imported rules that an application with Sentinel would not get back."""
     documents = [check_text(each).document for _, each in split_documents(text)]
     for each in left_out(documents, time.time()):
         if each.library == "Sentinel":
-            click.echo(f"warning: {visible(str(each))}", err=True)
+            click.echo(f"only if you keep Sentinel: {visible(str(each))}", err=True)
 
 
 async def _why_unknown(registry: Registry, group: str, service: str) -> str:
