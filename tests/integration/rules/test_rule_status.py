@@ -142,6 +142,23 @@ def test_an_alarm_needs_a_collector(site: Site) -> None:
     assert "warning: mail.alarm#a: not enforced" in said
 
 
+def test_a_wait_for_an_alarm_includes_the_collectors_start() -> None:
+    """Regression: a script that started a node and then applied its alarms failed."""
+    with running_site() as site:
+        site.node.kill()
+        site.node.arguments += (
+            *("--telemetry-start", "always", "--telemetry-free-bytes", "0"),
+            *("--telemetry-http-port", str(free_port()), "--telemetry-grpc-port", "0"),
+        )
+        file = site.path / "alarm.yaml"
+        file.write_text(
+            "{kind: alarm, service: mail, rules: [{name: a, when: {metric: instances, below: 1}}]}"
+        )
+        site.node.start()
+        site.env["SS_GOVERN_TIMEOUT"] = "60"
+        assert "mail.alarm#a: enforced by" in site.run(f"rules apply {file} --wait 120")
+
+
 def test_a_short_timeout_under_xds_is_partly_enforced(site: Site) -> None:
     """The agent pads the time-outs of Python's gRPC, and the status says that they are late."""
     call = "{{kind: call, service: stock, rules: [{{timeout: {}}}]}}"

@@ -32,15 +32,18 @@ async def statuses_after_change(
 ) -> list[RuleStatus]:
     """Return the statuses of changed rules: as they are after a wait, or else as they will be.
 
-    A wait includes Sentinel's data sources, until the monotonic time `until_s`.
+    A wait includes Sentinel's data sources and a collector that is starting, until the monotonic
+    time `until_s`.
     """
     deadline_s = time.monotonic() + _CONFIRM_S
     while True:
         survey = RuleSurvey(store, time.time())
         found = await survey.of_documents(documents, is_delivered=is_waited_for)
         causes = {each.cause for status in found for each in status.shortfalls}
-        is_behind = "behind" in causes or (is_waited_for and "overridden" in causes)
-        ends_s = max(deadline_s, until_s) if unread_by_sentinel(found) else deadline_s
+        awaited = causes & {"overridden", "collector-down"} if is_waited_for else set()
+        is_behind = "behind" in causes or awaited
+        is_slow = "collector-down" in awaited or unread_by_sentinel(found)
+        ends_s = max(deadline_s, until_s) if is_slow else deadline_s
         ends_s += _RELEASE_S if "overridden" in causes else 0.0
         if not is_behind or time.monotonic() > ends_s:
             return found

@@ -446,7 +446,8 @@ class RuleSurvey:
         except PermissionDeniedError as error:
             return ProcessStatus("", "not-checked", error.message)
         except SsGovernError as error:
-            return ProcessStatus("", "no-collector", error.message.rstrip("."))
+            cause = "no-collector" if error.fields.get("collectors") == "none" else "collector-down"
+            return ProcessStatus("", cause, error.message.rstrip("."))
         return ProcessStatus("a telemetry collector")
 
 

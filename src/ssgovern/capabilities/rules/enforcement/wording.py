@@ -55,6 +55,7 @@ _MAP_INTERFACES = Text(
     "如果 Dubbo 把元数据存放在别处（例如 Redis），请在本命名空间中为每个接口发布一个配置项："
     "`echo APPLICATION | ss-govern config publish - --as INTERFACE -g mapping`",
 )
+_NO_COLLECTOR = ShortfallCause("not-enforced", Text("{detail}", "没有采集器评估告警（{detail}）"))
 
 OF_OLD_STARTERS = frozenset(
     {"basic-mode", "basic-mode-in-part", "setting-off", "setting-off-in-part", "sentinel-clients"}
@@ -537,9 +538,8 @@ CAUSES = {
             "请通过 `ss-govern run --proxy` 或 Spring starter 调用",
         ),
     ),
-    "no-collector": ShortfallCause(
-        "not-enforced", Text("{detail}", "没有采集器评估告警（{detail}）")
-    ),
+    "no-collector": _NO_COLLECTOR,
+    "collector-down": _NO_COLLECTOR,
     "not-checked": ShortfallCause(
         "unknown", Text("not all processes were checked: {detail}", "未能检查所有进程：{detail}")
     ),
