@@ -112,13 +112,16 @@ def test_at_rest_there_is_one_connection_and_one_request(
     """That request keeps the lease for longer than its ttl, and brings items and lists."""
     publish(spring, "basket", "")
     spring.python("stock")
-    program = cart(spring, balancer.address, _IMPORT, main="Clients").registered()
+    # Without a collector, a reporter asks for one in its first minute. test_spring_models.py
+    # shows an application at rest that has a collector.
+    silent = "ssgovern.report.enabled=false"
+    program = cart(spring, balancer.address, _IMPORT, silent, main="Clients").registered()
     assert get(program.port, "/template/stock")[0] == 200
     until_at_rest(balancer)
     before = len(balancer.exchanges)
     until_more(balancer, "all", 4)
     rest = balancer.exchanges[before:]
-    assert {(each.route, each.connection, *each.request) for each in rest} == {
+    assert {(each.route, each.connection, *(each.request or ())) for each in rest} == {
         ("all", rest[0].connection, "id", "serial")
     }
     assert [*balancer.connections] == [rest[0].connection]

@@ -174,7 +174,7 @@ class AlarmWorld:
                         errors = self.calls * sum(map(letters.count, bad))
                         fields: Any = {"calls": self.calls * len(letters), "errors": errors}
                         figures = CallFigures.model_construct(**fields)
-                        windows["service", window_s] = {("orders", ""): [figures]}
+                        windows["service", "", window_s] = {("orders", ""): [figures]}
         return Measurements(found)
 
     async def notices(self, kinds: Sequence[str], since_ms: int) -> Sequence[Notice]:
