@@ -29,6 +29,7 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, valid_key
+from ssgovern.model.authors import person_of
 from ssgovern.protocols.consul import limits as consul_limits
 from ssgovern.protocols.consul import locks, names
 from ssgovern.protocols.consul.bridge_gate import gate_key, is_moved
@@ -49,6 +50,7 @@ from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.sdk.configuration.content import type_of
 from ssgovern.sdk.configuration.limits import CONFIG_RELEASE_ITEMS_MAX
 from ssgovern.sdk.configuration.release_publisher import ToRelease
+from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -59,6 +61,8 @@ _logger = logging.getLogger("ssgovern.consul")
 _NOBODY = Caller(None, "")
 _RELEASE_PREFIX_CHARS_MAX = 120
 _NAMED_MAX = 10
+_COPIED = "copied from consul/"
+"""Begins the comment of a version that a bridge from Consul has written."""
 _SEMAPHORE = "/.lock"
 """The suffix of the key in which a Consul semaphore lists its holders."""
 
@@ -73,6 +77,7 @@ class StoredKey(NamedTuple):
     """The item's version when it was read. A write succeeds only if that is still the newest."""
     type: str = ""
     description: str = ""
+    author: str = ""
 
 
 class UnknownSessionError(Exception):
@@ -151,7 +156,7 @@ class KeyStore:
     async def read_prefix(self, prefix: str, *, values: bool) -> list[StoredKey]:
         """Return the keys that start with `prefix`, sorted.
 
-        If `values` is False, only the names and labels in the result are meaningful.
+        If `values` is False, the result has no values and no indexes.
         """
         found = await self._collect(prefix, values=values)
         if not (values and any(each.key.endswith(_SEMAPHORE) for each in found)):
@@ -174,21 +179,17 @@ class KeyStore:
         keys = sorted(key for key in listed if key.startswith(prefix))
         if values:
             _check_size(prefix, sum(listed[key].size_bytes for key in keys))
-        found = [
-            await self._listed(key, listed[key].revision, listed[key].labels, values=values)
-            for key in keys
-        ]
+        found = [await self._listed(key, listed[key], values=values) for key in keys]
         return [each for each in found if each.state.exists]
 
-    async def _listed(
-        self, key: str, revision: int, labels: Mapping[str, str], *, values: bool
-    ) -> StoredKey:
-        if await self._is_abandoned(key, labels.get(SESSION, "")):
+    async def _listed(self, key: str, listed: ConfigVersion, *, values: bool) -> StoredKey:
+        if await self._is_abandoned(key, listed.labels.get(SESSION, "")):
             return await self.read(key)
         if not values:
-            return StoredKey(key, KeyState(exists=True, labels=labels))
+            state = KeyState(exists=True, labels=listed.labels, comment=listed.comment)
+            return StoredKey(key, state, author=listed.author)
         pushed = self.copy.versions.get(key)
-        if pushed is None or pushed.revision != revision or pushed.content_elsewhere:
+        if pushed is None or pushed.revision != listed.revision or pushed.content_elsewhere:
             return await self.read(key)
         return _stored(key, pushed, pushed.version)
 
@@ -254,7 +255,8 @@ class KeyStore:
         The empty prefix stands for Consul's own keys. Any other raises PermissionDeniedError if it
         covers an item that is not one of them.
         """
-        kept = [each.key for each in keys if not self._is_own(each)]
+        author = "" if caller.principal is None else caller.principal.name
+        kept = [each.key for each in keys if not self._is_own(each, prefix, author)]
         more = f" and {len(kept) - _NAMED_MAX} more" if len(kept) > _NAMED_MAX else ""
         named = ", ".join(kept[:_NAMED_MAX]) + more
         if kept and prefix:
@@ -269,12 +271,18 @@ class KeyStore:
                 caller.address,
                 named,
             )
-        return [each.key for each in keys if self._is_own(each)]
+        return [each.key for each in keys if self._is_own(each, prefix, author)]
 
-    def _is_own(self, found: StoredKey) -> bool:
+    def _is_own(self, found: StoredKey, prefix: str, author: str) -> bool:
         if found.key.startswith("@"):
             return False
-        return self._group != DEFAULT_GROUP or not OF_KEYS.isdisjoint(found.state.labels)
+        if self._group != DEFAULT_GROUP or not OF_KEYS.isdisjoint(found.state.labels):
+            return True
+        # A key from before 0.10 may have no label.
+        if found.state.comment.startswith(_COPIED):
+            return True
+        is_folder_named = bool(prefix) and "/" in found.key[: len(prefix) + 1]
+        return is_folder_named and person_of(found.author) == person_of(author)
 
     async def _holder(
         self, caller: Caller, found: StoredKey, session: model_pb2.Instance
@@ -455,7 +463,9 @@ def _stored(key: str, version: pb.ConfigVersion, newest: int) -> StoredKey:
         dict(version.labels),
         version.comment,
     )
-    return StoredKey(key, state, version.secret, newest, version.type, version.description)
+    return StoredKey(
+        key, state, version.secret, newest, version.type, version.description, version.author
+    )
 
 
 def _check_size(prefix: str, size_bytes: int) -> None:

@@ -9,10 +9,12 @@ from unittest.mock import Mock
 
 import httpx
 import pytest
-from support.foreign import Served, with_protocols
+from support.foreign import ADMIN, GUARDED, Served, with_protocols
 
+from ssgovern.bridges.migrate.item_steps import comment_for
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.protocols.consul import CAPABILITY
+from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.wire.pb import health_pb2
 
 INTENDED = {"Meta": {"unchecked": "true"}}
@@ -67,6 +69,36 @@ def test_a_recursive_delete_removes_only_consuls_keys(
     with_protocols(
         tmp_path, "consul", body, {"consul.kv_group": group} if group == "consul" else {}
     )
+
+
+@pytest.mark.parametrize("form", ["kv", "txn"])
+def test_a_recursive_delete_removes_keys_without_a_label(form: str, tmp_path: Path) -> None:
+    """Nodes of 0.9.0 stored none, so a folder of the caller's own items counts, as does a copy."""
+
+    async def body(served: Served) -> None:
+        http, items = served.http["consul"], served.registry.configuration
+
+        async def names() -> set[str]:
+            return {each.name for each in await items.items()}
+
+        for name in ("app/a", "app/b/c", "db/a", "flat"):
+            await items.publish(name, "x")
+        await items.publish("copy", "x", comment=comment_for("consul/old:8500"))
+        access = AccessAdministration(served.registry)
+        other = await access.create_token(roles=["config-publisher"])
+        http.headers["x-consul-token"] = other.token
+        assert (await delete_tree(http, "app/", form)).status_code == 403
+        (await delete_tree(http, "co", form)).raise_for_status()
+        http.headers["x-consul-token"] = ADMIN.text
+        for prefix in ("a", "flat"):
+            assert (await delete_tree(http, prefix, form)).status_code == 403
+        (await delete_tree(http, "", form)).raise_for_status()
+        assert await names() == {"app/a", "app/b/c", "db/a", "flat"}
+        for prefix in ("app/", "db"):
+            (await delete_tree(http, prefix, form)).raise_for_status()
+        assert await names() == {"flat"}
+
+    with_protocols(tmp_path, "consul", body, GUARDED)
 
 
 @pytest.mark.parametrize("shared", ["false", "true"])
