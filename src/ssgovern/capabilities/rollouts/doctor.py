@@ -1,4 +1,4 @@
-"""`doctor`'s check for rollouts that make no progress, and for services that get no verdicts."""
+"""`doctor`'s check for rollouts that stall or that callers ignore, and for missing verdicts."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 from ssgovern.capabilities.rollouts import wording
 from ssgovern.capabilities.rollouts.deployments.model import NO_CALLS, NO_VERSION
 from ssgovern.capabilities.rollouts.deployments.versions import INTERFACES
+from ssgovern.capabilities.rollouts.model import Rollout
 from ssgovern.capabilities.rollouts.states import machine
 from ssgovern.capabilities.rollouts.view import RolloutList, state_shown
 from ssgovern.capabilities.telemetry.answers import OutcomeList
@@ -26,7 +27,7 @@ _NAMED_MAX = 10
 
 
 async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
-    """Name the rollouts that are stalled, and those that have long waited for something else."""
+    """Name the rollouts that are stalled or have long waited, and the callers that ignore one."""
     for registry in visit.namespaces:
         everything = key_to_wire(ServiceKey(registry.namespace, DEFAULT_GROUP, ""))
         answer = await registry.capability("rollouts").ask(
@@ -35,6 +36,17 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
         for each in map(state_shown, RolloutList.model_validate_json(answer.body_json).rollouts):
             if each.is_over:
                 continue
+            if callers := await _ignoring_callers(each, registry):
+                yield Finding(
+                    "rollout-ignored",
+                    "advice",
+                    f"callers of {each.service} ignore the percentages of its rollout",
+                    (
+                        "start few new instances, because each gets its full share of their calls."
+                        " If they balance by weight, use `rollout start --by weights`."
+                    ),
+                    ", ".join(callers[:_NAMED_MAX]),
+                )
             waited_ms = visit.now_ms - each.since_ms
             is_stuck = bool(each.report.problem) or machine.is_stalled(each, visit.now_ms)
             is_planned = each.wait.kind.category == "time" and not each.is_on_hold
@@ -58,6 +70,16 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     except UnavailableError:
         # The check of telemetry reports a collector that is missing or down.
         return
+
+
+async def _ignoring_callers(rollout: Rollout, registry: Registry) -> list[str]:
+    """Return the clients of other registries' ports that call a new instance in any step."""
+    is_obeyed = rollout.plan.by == "weights" or "only-dubbo" in rollout.report.cautions
+    is_warned = any(each.kind == "callers" for each in rollout.setup.warnings)
+    if rollout.is_decided or is_obeyed or not is_warned:
+        return []
+    found = await registry.subscribers(rollout.service, group=rollout.group)
+    return sorted({f"{e.client_name} at {e.address}" for e in found.subscribers if e.port})
 
 
 async def _without_verdicts(registry: Registry) -> AsyncIterator[Finding]:

@@ -57,6 +57,23 @@ def test_site_links(age_ms: int, problems: str, expected: list[str]) -> None:
 )
 def test_rollouts(fields: dict[str, Any], levels: list[str]) -> None:
     """A long wait for a person is only advice, and one that the plan asks for is nothing."""
+    assert [each.split()[0] for each in said(rollouts.check, with_rollout(fields))] == levels
+
+
+@pytest.mark.parametrize("by", ["shares", "weights"])
+def test_callers_that_ignore_a_rollout(by: str) -> None:
+    """The clients of other registries' ports are named, unless the rollout sets weights."""
+    registry = with_rollout({"plan": {"to": "2", "by": by}, "warnings": [{"kind": "callers"}]})
+    subscribers = [
+        Canned(client_name="shop (Eureka)", address="10.0.0.7", port="eureka"),
+        Canned(client_name="cart", address="10.0.0.8", port=""),
+    ]
+    registry.subscribers = AsyncMock(return_value=Canned(subscribers=subscribers))
+    named = ["advice rollout-ignored: shop (Eureka) at 10.0.0.7"]
+    assert said(rollouts.check, registry) == (named if by == "shares" else [])
+
+
+def with_rollout(fields: dict[str, Any]) -> Mock:
     rollout = {"namespace": "prod", "group": "default", "service": "pay", "number": 1} | {
         "plan": {"to": "2"},
         "state": "judging",
@@ -65,10 +82,9 @@ def test_rollouts(fields: dict[str, Any], levels: list[str]) -> None:
     }
     body = RolloutList.model_validate({"rollouts": [rollout | fields]}).model_dump_json()
     registry = Mock()
-    registry.namespace = "prod"
     answers = Canned(body_json=body), UnavailableError("no collector runs")
     registry.capability.return_value.ask = AsyncMock(side_effect=answers)
-    assert [each.split()[0] for each in said(rollouts.check, registry)] == levels
+    return registry
 
 
 @pytest.mark.parametrize("stuck", [0, 1])
