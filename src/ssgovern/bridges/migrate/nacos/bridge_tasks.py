@@ -187,7 +187,7 @@ class NacosMove:
             kept_ms=round(1000 * planner.switches.remaining_s),
             undone_count=len(planner.undone),
             undone=_first_lines(reversed(planner.undone)),
-            unconditional=int(planner.writes_nacos and () < self.nacos.version < (2, 3)),
+            unconditional=int(planner.writes_nacos and (2,) < self.nacos.version < (2, 3)),
         )
         try:
             other = (await self.register.reports()).get(report.origin)
