@@ -6,13 +6,15 @@ import asyncio
 from pathlib import Path
 from unittest.mock import Mock
 
-from support.foreign import Served, with_protocols
+import pytest
+from support.foreign import GUARDED, Served, with_protocols
 from support.nacos_clients import with_nacos
 from support.seata_clients import connected, request
 
 from ssgovern.capabilities.clients import doctor
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.protocols.seata import wire
+from ssgovern.server.service import refused_clients
 
 
 async def named(served: Served) -> dict[str, str]:
@@ -71,6 +73,22 @@ def test_a_nacos_client_that_reads_a_secret(tmp_path: Path) -> None:
         assert await named(served) == {"client-stores-secret": "127.0.0.1, secret"}
 
     with_nacos(tmp_path, body, {"config.keys": "5a" * 32})
+
+
+def test_a_config_server_client_that_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With `optional:`, its application starts without its data, so only the node can report it."""
+    monkeypatch.setattr(refused_clients, "_LASTED_MS_MIN", 0)
+
+    async def body(served: Served) -> None:
+        for _ in range(3):
+            refused = await served.http["spring-config"].get("/shop/default", auth=("shop", "old"))
+            assert refused.status_code == 401
+        [client] = served.node.audit.refused.facts()
+        assert (client.port, client.address) == ("spring-config", "127.0.0.1")
+
+    with_protocols(tmp_path, "spring-config", body, GUARDED)
 
 
 def test_a_seata_client_whose_tcc_order_is_repeated(tmp_path: Path) -> None:

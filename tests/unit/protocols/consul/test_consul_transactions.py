@@ -146,6 +146,20 @@ def test_a_fence_holds_until_the_write(
     with_protocols(tmp_path, "consul", body)
 
 
+def test_a_fence_may_be_secret_and_is_no_change(tmp_path: Path) -> None:
+    """It leaves room for the 100 keys that a transaction may change."""
+
+    async def body(served: Served) -> None:
+        http, items = served.http["consul"], served.registry.configuration
+        await items.publish("password", "hidden", secret=True)
+        await results(http, op("get", "password"), *(op("set", f"k{n}") for n in range(100)))
+        assert [(each.version, each.secret) for each in await items.history("password")] == [
+            (1, True)
+        ]
+
+    with_protocols(tmp_path, "consul", body, {"config.keys": "5a" * 32})
+
+
 def test_a_fence_needs_only_the_right_to_read(tmp_path: Path) -> None:
     """A token can make its write depend on a key that it may not write."""
 
