@@ -137,7 +137,7 @@ def test_dubbo_finds_applications_and_obeys_a_rule(site: Site) -> None:
     rule = "{name: rush, on: true, match: {caller: app-*}}"
     site.registry.configuration.publish(item, f"{{kind: switch, service: echo, rules: [{rule}]}}")
     reach([consumer], "failed")
-    site.registry.configuration.delete(item)
+    site.registry.configuration.delete(item, accept=["switch-off"])
     reach([consumer], "20883 20884")
     first.interrupt()
     reach([consumer], "20884")

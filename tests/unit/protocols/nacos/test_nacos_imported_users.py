@@ -280,7 +280,8 @@ def test_a_converted_user_logs_in_and_replaces_a_weak_password(tmp_path: Path) -
     async def body(served: Served, log_in: Callable[..., Coroutine[Any, Any, Any]]) -> None:
         access, eureka = AccessAdministration(served.registry), served.http["eureka"]
         tries = ("shop", PASSWORDS["shop"]), ("shop", "wrong"), ("ann", "nacos"), ("eve", "x")
-        [page] = {(await log_in(*each)).text for each in tries}
+        # The form keeps the name that was entered.
+        [page] = {(await log_in(*e)).text.replace(f'value="{e[0]}"', "", 1) for e in tries}
         assert "access users convert" in page
         assert "转为普通用户" in page
         ticket = await _ticket(served, "nacos")
