@@ -37,8 +37,9 @@ def test_a_spring_client_that_lists_unhealthy_instances(tmp_path: Path) -> None:
     with_protocols(tmp_path, "consul", body)
 
 
-def test_a_eureka_client_that_is_down_for_a_moment(tmp_path: Path) -> None:
-    """An instance that was down for a minute is not named."""
+@pytest.mark.parametrize("down_ms", [0, 20])
+def test_a_eureka_client_that_is_down_for_a_moment(down_ms: int, tmp_path: Path) -> None:
+    """An instance that was down for a minute, or that states no times, is not named."""
 
     async def body(served: Served) -> None:
         async def report(status: str, time_ms: int) -> None:
@@ -49,11 +50,13 @@ def test_a_eureka_client_that_is_down_for_a_moment(tmp_path: Path) -> None:
             (await http.post("/eureka/apps/WEB", json={"instance": sent | more})).raise_for_status()
             await http.get("/eureka/apps/WEB")
 
+        await report("DOWN", 0)
+        await report("UP", 0)
         await report("DOWN", 1_000)
         await report("UP", 61_000)
         await report("DOWN", 61_500)
         assert await named(served) == {}
-        await report("UP", 61_520)
+        await report("UP", 61_500 + down_ms)
         assert await named(served) == {"client-flaps": "web at 127.0.0.1"}
 
     with_protocols(tmp_path, "eureka", body)

@@ -171,9 +171,10 @@ class EurekaRoutes:
         if is_late and await self._writer.renew(call.caller, LeaseName(key, instance.id)):
             return Response(204)
         await self._writer.register(call.caller, key, instance, Lifetime(0, wanted.lease_ms))
-        if old is not None and old.extras and 0 < wanted.dirty_ms - old.extras.dirty_ms < _FLAP_MS:
+        if old is not None and old.extras and old.extras.dirty_ms:
             statuses = old.instance.status, instance.status
-            if statuses == (model_pb2.STATUS_DOWN, model_pb2.STATUS_UP):
+            is_brief = 0 <= wanted.dirty_ms - old.extras.dirty_ms < _FLAP_MS
+            if is_brief and statuses == (model_pb2.STATUS_DOWN, model_pb2.STATUS_UP):
                 client = f"{wanted.service} at {instance.host}"
                 self._context.clients.note_fault(ClientFaultKind.FLAPS, client)
         if wanted.is_overridden and old is None:
