@@ -6,13 +6,15 @@ import asyncio
 from pathlib import Path
 from unittest.mock import Mock
 
-from support.foreign import Served, with_protocols
+import pytest
+from support.foreign import GUARDED, Served, with_protocols
 from support.nacos_clients import with_nacos
 from support.seata_clients import connected, request
 
 from ssgovern.capabilities.clients import doctor
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.protocols.seata import wire
+from ssgovern.server.service import refused_clients
 
 
 async def named(served: Served) -> dict[str, str]:
@@ -35,8 +37,9 @@ def test_a_spring_client_that_lists_unhealthy_instances(tmp_path: Path) -> None:
     with_protocols(tmp_path, "consul", body)
 
 
-def test_a_eureka_client_that_is_down_for_a_moment(tmp_path: Path) -> None:
-    """An instance that was down for a minute is not named."""
+@pytest.mark.parametrize("down_ms", [0, 20])
+def test_a_eureka_client_that_is_down_for_a_moment(down_ms: int, tmp_path: Path) -> None:
+    """An instance that was down for a minute, or that states no times, is not named."""
 
     async def body(served: Served) -> None:
         async def report(status: str, time_ms: int) -> None:
@@ -47,11 +50,13 @@ def test_a_eureka_client_that_is_down_for_a_moment(tmp_path: Path) -> None:
             (await http.post("/eureka/apps/WEB", json={"instance": sent | more})).raise_for_status()
             await http.get("/eureka/apps/WEB")
 
+        await report("DOWN", 0)
+        await report("UP", 0)
         await report("DOWN", 1_000)
         await report("UP", 61_000)
         await report("DOWN", 61_500)
         assert await named(served) == {}
-        await report("UP", 61_520)
+        await report("UP", 61_500 + down_ms)
         assert await named(served) == {"client-flaps": "web at 127.0.0.1"}
 
     with_protocols(tmp_path, "eureka", body)
@@ -71,6 +76,22 @@ def test_a_nacos_client_that_reads_a_secret(tmp_path: Path) -> None:
         assert await named(served) == {"client-stores-secret": "127.0.0.1, secret"}
 
     with_nacos(tmp_path, body, {"config.keys": "5a" * 32})
+
+
+def test_a_config_server_client_that_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """With `optional:`, its application starts without its data, so only the node can report it."""
+    monkeypatch.setattr(refused_clients, "_LASTED_MS_MIN", 0)
+
+    async def body(served: Served) -> None:
+        for _ in range(3):
+            refused = await served.http["spring-config"].get("/shop/default", auth=("shop", "old"))
+            assert refused.status_code == 401
+        [client] = served.node.audit.refused.facts()
+        assert (client.port, client.address) == ("spring-config", "127.0.0.1")
+
+    with_protocols(tmp_path, "spring-config", body, GUARDED)
 
 
 def test_a_seata_client_whose_tcc_order_is_repeated(tmp_path: Path) -> None:
