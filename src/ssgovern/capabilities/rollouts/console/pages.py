@@ -16,7 +16,7 @@ from ssgovern.capabilities.rollouts.ledger import RolloutLedger, item_of
 from ssgovern.capabilities.rollouts.model import AWAITING_ROLLOUT, Rollout
 from ssgovern.capabilities.rollouts.operations import awaits_approval_by, changed_item
 from ssgovern.capabilities.rollouts.step_parser import read_steps
-from ssgovern.capabilities.rollouts.steps import ALL
+from ssgovern.capabilities.rollouts.steps import LAST
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.instance import version_of
@@ -264,10 +264,11 @@ async def _start(site: Site, call: ConsoleCall) -> Response:
 
 
 async def _start_of_item(site: Site, call: ConsoleCall, key: ServiceKey, item: str) -> Response:
-    asked = bodies.parsed(bodies.RolloutAsk, {"config": item})
+    fields: dict[str, object] = {"config": item}
     registry = await site.backend.cluster_client.registry(key.namespace)
     if sum(each.available for each in await registry.get(key.service, group=key.group)) == 1:
-        asked = asked.model_copy(update={"steps": [ALL]})
+        fields["steps"] = [LAST]
+    asked = bodies.parsed(bodies.RolloutAsk, fields)
     return _told(call, await operations_for(site, call.scope).start(key, asked))
 
 
