@@ -25,7 +25,7 @@ from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
 from ssgovern.server.api.http.console.site import Site, action_response
 from ssgovern.server.api.http.request import give_time, note_changed
 
-_SECTIONS = ("problems", "alarms", "history", "rules", "receivers", "silences")
+_SECTIONS = ("problems", "alarms", "history", "rules", "receivers", "silences", "new-silence")
 _DURATIONS_MS = {"1h": 3_600_000, "6h": 21_600_000, "24h": 86_400_000, "7d": 604_800_000}
 _EVENTS_SHOWN = 50
 
@@ -78,9 +78,8 @@ async def _fill(visit: PageVisit) -> None:
     )
     visit.show("receivers", "alarm_receivers", found, words, may_test)
     names = _names_in(visit.site, visit.reach(), namespace, found)
-    visit.show(
-        "silences", "alarm_silences", found.silences, may_silence, *(e[:most] for e in names)
-    )
+    visit.show("silences", "alarm_silences", found.silences, may_silence)
+    visit.show("new-silence", "alarm_new_silence", may_silence, *(each[:most] for each in names))
 
 
 def _names_in(
