@@ -79,7 +79,8 @@ def needs_of(key: ServiceKey, role: Role) -> ServiceNeeds:
         return [name.removeprefix(f"{key.group}/") for name in names]
 
     needs = ServiceNeeds(key, provides=packages("providers"), consumes=packages("consumers"))
-    idle = {"secrets"} - {"secrets" for it in granted.values() if "config-read-secret" in it}
+    # These uses add no grant by themselves, so every role would seem to cover them.
+    idle = set() if any("config-read-secret" in it for it in granted.values()) else {"secrets"}
     if not (needs.provides or needs.consumes):
         idle |= {"dubbo", "dubbo-zookeeper"}
     uses = [it for it in USES if it not in idle and is_covered(needs._replace(uses=[it]))]
