@@ -34,7 +34,7 @@ def add(site: Site) -> None:
         service=lazily("pages", "service_of_tab"),
     )
     site.page(_SERVICE, service)
-    site.search_sources.append(SearchSource("rules", lazily("finding", "search_hits")))
+    site.search_sources.append(SearchSource("rules", lazily("search", "search_hits")))
     site.on("POST", f"/review{_SERVICE}/explanation", lazily("pages", "explanation"))
     site.on("GET", "/rules/new", lazily("pages", "new_rule"))
     site.inner_pages.append(("rules_new", "/rules/new", "config-publish"))
