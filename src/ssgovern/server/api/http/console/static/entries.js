@@ -112,8 +112,9 @@
     });
   });
 
-  // Whether a reload would lose an entry, a response or a secret that is shown once.
+  // Whether a reload would lose an entry, a response, a secret that is shown once, or the next page.
   const isAtStake = () =>
+    isLeaving ||
     pending.size > 0 ||
     document.querySelector("#sheet[open], [data-unsaved]") !== null ||
     [...document.querySelectorAll("form[hx-post]")].some((form) => changedIn(form).length);
