@@ -332,6 +332,7 @@ def test_drain_says_how_the_instance_comes_back(node: Node, start: Callable[...,
     drained = node.run("drain", "orders", "127.0.0.1:8080")
     assert drained.returncode == 0, drained.stderr
     assert "`ss-govern update orders 127.0.0.1:8080 --enable`" in drained.stderr
+    assert "orders has no instance left in traffic" in drained.stderr
 
 
 def test_the_audit_is_followed(node: Node, start: Callable[..., Running], tmp_path: Path) -> None:

@@ -198,6 +198,7 @@ async def drain(
         )
         warn_of_dead_nodes(registry)
         release = await _counting_programs(registry, release)
+        await warn_if_none_left(target, registry, service)
     drained = release.drained
     assert drained is not None, "a drain reports its delivery"
     are_caches_out = drained.complete and pause_s(drained) >= cache_time_s(drained)
@@ -207,6 +208,16 @@ async def drain(
             click.echo("It was not deregistered: it registered again meanwhile.", err=True)
         return EXIT_FAILED
     return code
+
+
+async def warn_if_none_left(target: Target, registry: Registry, service: str) -> None:
+    """Warn if no instance of a service receives calls any more."""
+    try:
+        instances = await registry.get(service, group=target.group_name)
+    except SsGovernError:
+        return  # The change is made, even if its author may not list instances.
+    if not any(each.available and each.weight for each in instances):
+        click.echo(f"warning: {visible(service)} has no instance left in traffic", err=True)
 
 
 async def id_of(target: Target, registry: Registry, service: str, given: str) -> str:

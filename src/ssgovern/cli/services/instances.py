@@ -24,6 +24,7 @@ from ssgovern.cli.services.drain import (
     print_return,
     print_unconfirmed,
     release_instance,
+    warn_if_none_left,
     warn_of_dead_nodes,
 )
 from ssgovern.cli.services.formatting import instance_document, print_instances
@@ -243,7 +244,7 @@ async def deregister(
         if not (removed := answer.removed):
             await print_group_advice(target, registry, service)
         else:
-            await _warn_if_none_left(target, registry, service)
+            await warn_if_none_left(target, registry, service)
     if target.json:
         afterwards = {"may_return": answer.may_return, "stays_disabled": answer.stays_disabled}
         print_json({"service": service, "instance": instance_id, "removed": removed} | afterwards)
@@ -316,21 +317,12 @@ async def update(
             await print_other_ports(target, registry, service, instance.id, is_enabled=enabled)
         _print_updated(target, service, instance)
         if weight == 0 or enabled is False or (status and not instance.available):
-            await _warn_if_none_left(target, registry, service)
+            await warn_if_none_left(target, registry, service)
         if weight is not None and instance.available:
             consequence = "may ignore the weight"
         else:
             consequence = "get it at their next refresh" if instance.available else STILL_CALLING
         return await _report_delivery(target, registry, service, instance, wait_s, consequence)
-
-
-async def _warn_if_none_left(target: Target, registry: Registry, service: str) -> None:
-    try:
-        instances = await registry.get(service, group=target.group_name)
-    except PermissionDeniedError:
-        return  # The right to change instances does not include the right to list them.
-    if not any(each.available and each.weight for each in instances):
-        click.echo(f"warning: {visible(service)} has no instance left in traffic", err=True)
 
 
 async def _report_delivery(
