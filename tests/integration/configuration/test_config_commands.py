@@ -77,6 +77,20 @@ def test_errors_hint_at_other_groups_and_invalid_names(command: Command, tmp_pat
     assert "there is no folder nowhere" in command("export", "nowhere/a.zip").stderr
 
 
+def test_a_change_can_state_the_version_that_its_author_saw(
+    command: Command, tmp_path: Path
+) -> None:
+    """A promotion, a rollback and a deletion fail if a colleague has published meanwhile."""
+    for number, options in enumerate(([], ["--percent", "10"], ["--percent", "10"])):
+        (tmp_path / "a.yaml").write_text(f"a: {number}\n")
+        assert command("publish", "a.yaml", *options).returncode == 0
+    changes = ["promote", "a.yaml"], ["restore", "a.yaml", "1"], ["delete", "a.yaml"]
+    for newest, words in enumerate(changes, 3):
+        assert command(*words, "--if-version", str(newest - 1)).returncode == 1
+        done = command(*words, "--if-version", str(newest))
+        assert done.returncode == 0, done.stderr
+
+
 def test_apply_proposes_changes_for_approval(tmp_path: Path) -> None:
     """`apply` creates a proposal, prints the next step, and is idempotent."""
     admin = init("-d", str(tmp_path / "node"))["token"]

@@ -208,12 +208,13 @@ class Configuration(Approving, ReleaseCalls):
         *,
         group: str = DEFAULT_GROUP,
         comment: str = "",
+        if_version: int | None = None,
         audience: Audience | None = None,
         timeout: float | None = None,
     ) -> ConfigVersion:
         """Publish the trial version to all programs, or to another audience.
 
-        Raises NotFoundError if the item has no trial.
+        With `if_version`, the trial must be that version. Raises NotFoundError if there is none.
         """
         trial = await self._on_trial(name, group, timeout)
         return await self.restore(
@@ -221,7 +222,7 @@ class Configuration(Approving, ReleaseCalls):
             trial.version,
             group=group,
             comment=comment or f"promoted version {trial.version}",
-            if_version=trial.version,
+            if_version=trial.version if if_version is None else if_version,
             audience=audience,
             timeout=timeout,
         )

@@ -81,6 +81,13 @@ from ssgovern.sdk.configuration.values import Audience, ConfigVersion
 P = ParamSpec("P")
 T = TypeVar("T")
 
+_if_newest = click.option(
+    "--if-version",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="Only if this is the item's newest version, which may be on trial.",
+)
+
 _EXAMPLES = """\b
 Examples:
   ss-govern config publish orders.yaml        the file orders.yaml, as the item orders.yaml
@@ -339,12 +346,14 @@ async def _with_guessed(
 @config.command()
 @click.argument("name")
 @click.option("-c", "--comment", default="", help="Comment for the history.")
+@_if_newest
 @audience_options
 @client_command
 async def promote(
     target: Target,
     name: str,
     comment: str,
+    if_version: int | None,
     names: tuple[str, ...],
     zones: tuple[str, ...],
     audience_labels: dict[str, str],
@@ -357,6 +366,7 @@ async def promote(
             name,
             group=target.group_name,
             comment=comment,
+            if_version=if_version,
             audience=audience_of(names, zones, audience_labels, percent),
         )
     print_published(target, name, version, None)
@@ -500,6 +510,7 @@ async def diff(target: Target, name: str, older: int, newer: int | None, side_by
 @click.argument("name")
 @click.argument("version", type=click.IntRange(min=1))
 @click.option("-c", "--comment", default="", help="Comment for the history.")
+@_if_newest
 @accept_option
 @wait_option
 @client_command
@@ -508,6 +519,7 @@ async def restore(
     name: str,
     version: int,
     comment: str,
+    if_version: int | None,
     accept: tuple[str, ...],
     wait_s: float | None,
 ) -> int:
@@ -515,7 +527,12 @@ async def restore(
     async with connected(target) as registry:
         before = await _present(registry, target, name)
         restored = await registry.configuration.restore(
-            name, version, group=target.group_name, comment=comment, accept=accept
+            name,
+            version,
+            group=target.group_name,
+            comment=comment,
+            if_version=if_version,
+            accept=accept,
         )
         print_published(target, name, restored, before)
         return await finish_wait(target, registry, name, restored, wait_s)
@@ -524,13 +541,16 @@ async def restore(
 @config.command()
 @click.argument("name")
 @click.option("-c", "--comment", default="", help="Comment for the history.")
+@_if_newest
 @accept_option
 @client_command
-async def delete(target: Target, name: str, comment: str, accept: tuple[str, ...]) -> int:
+async def delete(
+    target: Target, name: str, comment: str, if_version: int | None, accept: tuple[str, ...]
+) -> int:
     """Delete an item. Its versions stay, and `restore` brings one back."""
     async with connected(target) as registry:
         version = await registry.configuration.delete(
-            name, group=target.group_name, comment=comment, accept=accept
+            name, group=target.group_name, comment=comment, if_version=if_version, accept=accept
         )
     if target.json or not version.version:
         print_published(target, name, version, None)
