@@ -31,9 +31,9 @@ TEXTS = {
         "当前的比较，到达 100% 或撤回流量后重新计数。慢调用指耗时远超旧版本全部路由的调用。",
     ),
     "rollouts_of_routes": Text(
-        "Each route over all steps, so these counts cover a longer time. Here a call is slow if"
-        " it takes much longer than the old version's calls on that route.",
-        "各路由在所有步骤中的累计，因此覆盖的时间更长。"
+        "Each route over all steps. After a withdrawal, only the new version's counts start again."
+        " Here a call is slow if it takes much longer than the old version's calls on that route.",
+        "各路由在所有步骤中的累计。撤回流量后，只有新版本重新计数。"
         "这里的慢调用指耗时远超旧版本同一路由的调用。",
     ),
     "rollouts_charts_text": Text(
