@@ -11,6 +11,7 @@ from ssgovern.core.controller.access import ADMIN
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.server.api.http.console.access_forms import AccessFor
 from ssgovern.server.api.http.console.calls import ConsoleCall, form_of
+from ssgovern.server.api.http.console.preconditions import check_seen, fingerprint
 from ssgovern.server.api.http.console.site import Site, action_response, html
 from ssgovern.server.service.access_audit import SET_USER
 
@@ -25,15 +26,21 @@ def add(site: Site) -> None:
 
 async def _form(site: Site, call: ConsoleCall) -> Response:
     site.actor(call).check(ADMIN, None)
+    names = _imported(site)
+    return html(call.renderer.page("convert", names=names, seen=fingerprint(names)))
+
+
+def _imported(site: Site) -> list[str]:
     users = () if site.access is None else site.access.state.users.values()
-    names = sorted(each.name for each in users if each.is_imported)
-    return html(call.renderer.page("convert", names=names))
+    return sorted(each.name for each in users if each.is_imported)
 
 
 async def _convert(site: Site, call: ConsoleCall) -> Response:
     actor, say = site.actor(call), call.renderer.say
     SET_USER.check(actor)
-    if not (names := (await form_of(call, limits.ACCESS_USERS_MAX)).get("user")):
+    form = await form_of(call, limits.ACCESS_USERS_MAX + 1)
+    check_seen(call.renderer, form.get("seen", [""])[0], fingerprint(_imported(site)))
+    if not (names := form.get("user")):
         raise InvalidArgumentError(say("users_convert_none"), field="user")
     administration = AccessFor(await site.backend.cluster_client.registry(), actor)
     try:
