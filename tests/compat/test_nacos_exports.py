@@ -55,7 +55,7 @@ def test_an_export_is_imported_as_it_was(nacos: RealNacos, tmp_path: Path) -> No
             move.old.publish(name, content, type=type_, desc=f"about {name}")
         move.sdk.configuration.publish("orders.yaml", "old: 1\n", group=GROUP)
 
-        headers = {"authorization": f"Bearer {move.token}"}
+        headers = {"authorization": f"Bearer {move.token}", "x-ss-govern-console": "1"}
         url = f"http://127.0.0.1:{port}"
         with httpx.Client(base_url=url, headers=headers, trust_env=False, timeout=60) as console:
             preview = _import(console, move.namespace, _exported(move))
