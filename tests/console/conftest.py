@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from console_site import Site
-from playwright.sync_api import Browser, Page
+from playwright.sync_api import Browser, Page, expect
 from support.browsers import chromium
 
 WAIT_MS = 90_000.0
@@ -23,6 +23,9 @@ RUN_AXE = """async () => {
     return violations.flatMap((rule) => rule.nodes.map((at) => `${rule.help}: ${at.target}`));
 }"""
 """contrast.js replaces axe's rule for contrast, which is slow and skips the text of charts."""
+
+# The option holds for the whole process, so no module sets its own.
+expect.set_options(timeout=60_000)
 
 
 @pytest.fixture(autouse=True)

@@ -28,10 +28,21 @@
 
   const all = (selector) => [...document.querySelectorAll(selector)];
   probe.links = () => all("main a[href^='/']").map((link) => link.getAttribute("href"));
+  probe.targets = () =>
+    all("[hx-post], [data-all], [formaction], form[method=post]").flatMap((el) =>
+      ["hx-post", "data-all", "formaction", "action"].flatMap(
+        (name) => el.getAttribute(name) ?? [],
+      ),
+    );
   probe.openers = () =>
     all("button[id][hx-target='#sheet']").map((button) => {
       const method = button.hasAttribute("hx-get") ? "get" : "post";
-      return [button.id, method.toUpperCase(), button.getAttribute(`hx-${method}`), button.textContent];
+      return [
+        button.id,
+        method.toUpperCase(),
+        button.getAttribute(`hx-${method}`),
+        button.textContent,
+      ];
     });
   probe.describe = (form) => [
     form.getAttribute("hx-post") ?? "",
@@ -46,9 +57,9 @@
   probe.buttons = (form) =>
     [...whole(form).querySelectorAll("button.primary, button:not([type=button])")].filter(isShown);
   probe.values = (form) =>
-    [...whole(form).querySelectorAll("input:not([type=hidden], .code *), select, textarea[name]")].map(
-      (el) => [el.name, el.value, Boolean(el.checked)].join(" "),
-    );
+    [
+      ...whole(form).querySelectorAll("input:not([type=hidden], .code *), select, textarea[name]"),
+    ].map((el) => [el.name, el.value, Boolean(el.checked)].join(" "));
 
   function enter(field, value) {
     field.value = value;
@@ -66,7 +77,11 @@
     if (text) enter(text, `${text.value}# ${number}\n`);
     else if (count) enter(count, Number(count.value) + number * Number(count.step || 1) || number);
     else if (note) enter(note, `sample${number}`);
-    else fields.filter((el) => el.type === "checkbox").at(-number)?.click();
+    else
+      fields
+        .filter((el) => el.type === "checkbox")
+        .at(-number)
+        ?.click();
   };
 
   // Returns the buttons that cannot be seen without scrolling sideways.

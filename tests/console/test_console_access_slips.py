@@ -175,6 +175,31 @@ def test_a_new_password_ends_all_logins(guarded: Guarded, page: Page, browser: B
     expect(page.locator("#audit")).not_to_contain_text("/login")
 
 
+def test_ones_own_generated_password_outlasts_the_login(guarded: Guarded, page: Page) -> None:
+    """The new password ends the login, and the page still waits until it is saved."""
+    guarded.administer("users", "add", "otto", "--role", "admin", "--password-stdin")
+    enter(page, "otto", READER)
+    page.goto("/access")
+    row_of(page, "users", "otto").get_by_role("button", name="New password").click()
+    send(page)
+    expect(page.locator("#login-ended")).to_be_attached()
+    password = shown_once(page)
+    is_at(page, "/login")
+    log_in(page, "otto", password)
+    is_at(page, "/access")
+
+
+def test_enabling_a_user_revives_no_login(guarded: Guarded, page: Page) -> None:
+    """A browser that was closed while its user was disabled must log in again."""
+    guarded.administer("users", "add", "dora", "--role", "reader", "--password-stdin")
+    enter(page, "dora", READER)
+    page.goto("about:blank")
+    for option in ("--disable", "--enable"):
+        guarded.administer("users", "set", "dora", option)
+    page.goto("/services")
+    is_at(page, "/login")
+
+
 def test_the_last_instance_leaves_the_traffic_only_on_purpose(guarded: Guarded, page: Page) -> None:
     """A weight of 0 and a removal both warn, in the console and in the command."""
     guarded.registry.register("last", host="127.0.0.1", port=1, ephemeral=False)
@@ -257,6 +282,8 @@ def test_a_silence_names_its_alarms_and_is_made_once(guarded: Guarded, page: Pag
     for _ in range(2):
         page.keyboard.press("Enter")
     expect(page.locator(".toast.warn")).to_contain_text("no service or alarm is called paymnets")
+    # A further Enter focuses an empty field, which must not hold back the list.
+    page.press("#silence-service", "Enter")
     expect(page.locator("#tm-silences tbody tr")).to_have_count(1)
     expect(page.locator("#silence-service")).to_have_value("")
 

@@ -23,6 +23,7 @@ rules:
   hint: <img src=x onerror=alert(1)> start another
 - {name: slow, when: {metric: p99, above: 1s}}
 - {name: open, when: {metric: open-breakers, above: 0}}
+- {name: stuck, when: {metric: stuck-transactions, above: 0}}
 """
 WAIT_MS = 60_000
 
@@ -85,6 +86,9 @@ def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
         page.goto("/telemetry/alarm?service=orders&name=open")
         shows("facts", "does not see the breakers of Sentinel")
         shot(page, "alarm-of-breakers")
+        page.goto("/telemetry/alarm?service=orders&name=stuck")
+        page.get_by_role("link", name="Stuck transactions").click()
+        expect(page.locator("#tx-table h2")).to_have_text("No transaction is stuck")
         page.goto("/")
         expect(page.locator("#health")).to_contain_text("Firing: too few (orders)", timeout=WAIT_MS)
         page.get_by_role("link", name="Alarms 1").click(timeout=WAIT_MS)
@@ -122,6 +126,7 @@ def test_an_alarm_is_shown_silenced_and_its_receiver_tested(
         page.get_by_role("link", name="New alarm").click()
         page.get_by_role("button", name="orders").click()
         page.get_by_role("button", name="Continue").click()
+        expect(page.locator("#rule-below")).to_be_visible()
         for name, text in (("name", "canary"), ("above", "5"), ("tell", "opps")):
             page.fill(f"#rule-{name}", text)
         expect(page.locator("#review")).to_contain_text("the receivers are ops", timeout=WAIT_MS)

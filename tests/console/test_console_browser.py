@@ -21,8 +21,6 @@ SCRIPT = "<img src=x onerror=alert(1)><script>alert(2)</script>"
 Open = Callable[..., Page]
 Shot = Callable[[Page, str], None]
 
-expect.set_options(timeout=20_000)
-
 
 @pytest.fixture(scope="module")
 def registry(site: Site) -> Iterator[ssgovern.blocking.Registry]:

@@ -20,8 +20,6 @@ Open = Callable[..., Page]
 Shot = Callable[[Page, str], None]
 SCRIPT = "<img src=x onerror=alert(1)></textarea><script>alert(2)</script>"
 
-expect.set_options(timeout=20_000)
-
 
 @pytest.fixture(scope="module")
 def registry(site: Site) -> Iterator[ssgovern.blocking.Registry]:

@@ -16,8 +16,6 @@ import ssgovern.blocking
 pytestmark = pytest.mark.parametrize("moment", ["before", "after"])
 """Whether the node dies before the publish arrives, or after it is stored but not yet answered."""
 
-expect.set_options(timeout=20_000)
-
 
 def connect(site: Site, namespace: str) -> ssgovern.blocking.Registry:
     return ssgovern.blocking.connect(site.cluster.addresses, namespace=namespace, timeout=60.0)

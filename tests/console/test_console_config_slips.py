@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from contextlib import ExitStack
 
@@ -16,6 +17,7 @@ from ssgovern.errors import InvalidArgumentError
 
 Opened = Callable[[str, str], Page]
 CONTENT = "textarea[name=content]"
+LINES = "el => Math.round(el.offsetHeight / parseFloat(getComputedStyle(el).lineHeight))"
 
 
 @pytest.fixture
@@ -224,6 +226,8 @@ def test_a_copy_counts_what_it_replaces_and_can_skip_it(node: Guarded, page: Pag
         page.goto("/config/compare?ns=test&to=stage")
         expect(page.locator(".compared", has_text="d.yaml")).to_contain_text("is not copied")
         compared = page.locator(".compared", has_text="a.yaml")
+        page.set_viewport_size({"width": 390, "height": 820})
+        assert compared.locator(".check", has_text="jwt.secret").evaluate(LINES) == 1
         expect(compared.locator("tr", has_text="url")).to_contain_text("A hidden part differs")
         for key in ("url", "jwt.secret"):
             compared.get_by_label(key).check()
@@ -251,3 +255,26 @@ def test_a_key_that_would_never_work_is_refused(page: Page) -> None:
     page.fill("#key-until", "2020-01-01")
     send(page)
     expect(page.locator("#key-until-fault")).to_contain_text("This day is over")
+
+
+def test_a_second_proposed_key_is_refused_in_the_consoles_words(page: Page) -> None:
+    """The message names neither the item that stores the keys nor a command."""
+    for name in ("first", "second"):
+        page.goto("/gateway?ns=prod")
+        page.locator("[hx-get$='/add']").first.click()
+        page.fill("#key-name", name)
+        send(page)
+        expect(page.locator("#sheet")).to_contain_text(re.compile("I have saved it|your pending"))
+    refusal = page.locator("#sheet [data-fault='*']")
+    expect(refusal).to_contain_text("would discard your pending proposal")
+    expect(refusal).not_to_contain_text(re.compile("ssg-|ss-govern"))
+
+
+def test_a_second_split_says_what_the_form_can_do(node: Guarded, page: Page) -> None:
+    """The earlier split would hide it, and a form cannot reorder rules."""
+    split = "{name: canary, to: {version: v1}}"
+    rules = f"{{kind: route, service: till, rules: [{split}]}}"
+    node.registry.configuration.publish("@till/ssg-rules.route.yaml", rules)
+    page.goto("/rules/default/default/till/edit?kind=route&rule=0")
+    page.get_by_label("Version").first.fill("v2")
+    expect(page.locator("main")).to_contain_text("Edit or narrow the earlier one")

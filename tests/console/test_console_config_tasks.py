@@ -26,8 +26,6 @@ NAMESPACES, ITEMS_EACH, GROUPS = ("default", "dev", "prod", "test"), 1_250, ("de
 REDIS_USERS = {"en": (7, 640, 1201), "zh": (8, 641, 1202)}
 """By language, the items of prod and test that name that language's Redis host."""
 
-expect.set_options(timeout=60_000)
-
 
 class Stocked(NamedTuple):
     """A node with 5,000 items."""

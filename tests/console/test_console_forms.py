@@ -28,23 +28,35 @@ from playwright.sync_api import (
     Route,
 )
 from support import web
-from test_console_log_in import Guarded
+from support.forked import run_forked
+from support.nacos_users import dump
+from test_console_log_in import ADMIN, Guarded, enter
 
 import ssgovern.blocking
 from ssgovern import Audience
 from ssgovern.server.api.http.console.console import Console
 from ssgovern.server.api.http.port.routing import Routes
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(1200)]
 
 FORMS = "main form:not(#reviewed), #sheet form"
 SAMPLES = {"namespace": "default", "group": "default", "service": "orders"}
 """The values of the routes' parameters. A route with another parameter is reached by a link."""
+WITH_A_QUERY = (
+    "/config/compare?ns=default&to=test",
+    *(f"/config/ticked?action={each}" for each in ("replace", "delete", "export")),
+)
+"""Pages that only a script or a submitted form leads to."""
+WITHOUT_A_FORM = re.compile(
+    r"/do/(nodes/|shards/|transactions/|rollouts/.*/(admit|{do})$|telemetry/(silence|receivers)/{)"
+)
+"""Routes of plain buttons that the sample data does not show. Other tests press them."""
 REFUSAL = json.dumps({"detail": "refused by the test", "fields": {}})
 RULES = {
     "limit": "rules:\n- {name: all, rate: 5/s}",
     "route": "rules:\n- {name: canary, split: [{to: {version: v1}, weight: 50},"
     " {to: {version: v2}, weight: 50}]}",
+    "switch": "rules:\n- {name: rush}",
     "alarm": "rules:\n- {name: slow, when: {metric: p99, above: 1s}}",
 }
 
@@ -62,24 +74,28 @@ class Form(NamedTuple):
 class Survey(NamedTuple):
     forms: list[Form]
     out_of_view: dict[str, list[str]]
+    unvisited: set[str]
+    """The routes to which no visited form or button posts."""
 
 
 @pytest.fixture(scope="module")
 def context(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Iterator[BrowserContext]:
     """An admin's browser, at a node with something of each kind."""
-    node = Guarded(tmp_path_factory.mktemp("forms"))
+    node = Guarded(root := tmp_path_factory.mktemp("forms"))
     node.node.arguments += ("--telemetry-start", "always", "--telemetry-free-bytes", "0")
     node.node.arguments += ("--telemetry-http-port", "0", "--telemetry-grpc-port", "0")
     try:
         node.start()
-        _add_samples(node)
+        _add_samples(node, root)
         with browser.new_context(
             base_url=f"http://127.0.0.1:{node.http_port}",
             locale="en-US",
             viewport={"width": 1280, "height": 800},
-            extra_http_headers={"authorization": f"Bearer {node.token}"},
         ) as opened:
             opened.set_default_timeout(90_000)
+            # The probe would hold back the login form.
+            with opened.new_page() as page:
+                enter(page, "admin", ADMIN)
             opened.add_init_script(path=Path(__file__).with_name("form_probe.js"))
             yield opened
     finally:
@@ -87,7 +103,7 @@ def context(browser: Browser, tmp_path_factory: pytest.TempPathFactory) -> Itera
         node.node.kill(signal.SIGTERM)
 
 
-def _add_samples(node: Guarded) -> None:
+def _add_samples(node: Guarded, root: Path) -> None:
     items, metadata = node.registry.configuration, {"team": "checkout", "rack": "north-17"}
     for port, version in enumerate(("v1", "v2"), 1):
         place = {"version": version, "zone": "eu-central-1a", "metadata": metadata}
@@ -98,9 +114,14 @@ def _add_samples(node: Guarded) -> None:
     items.publish("orders.yaml", "pool: 5\n", audience=Audience(percent=10))
     node.administer("roles", "set", "team", "--grant", "prod * config-read,config-approve")
     node.administer("users", "add", "zoe", "--role", "team", "--password-stdin")
-    token = json.loads(node.administer("tokens", "create", "--role", "config-publisher", "--json"))[
-        "token"
-    ]
+    server = "-s", node.node.address, "--token", node.token
+    (users := root / "users.sql").write_text(dump())
+    publish = "config", "publish", "-", "--as", "orders", "--type", "yaml", "-n", "test"
+    for words in (("migrate", "import-users", "--dump", str(users), "--without-tokens"), publish):
+        done = run_forked(*words, *server, typed="size: 2\n")
+        assert done.returncode == 0, done.stderr
+    created = node.administer("tokens", "create", "--role", "config-publisher", "--json")
+    token = json.loads(created)["token"]
     with ssgovern.blocking.connect(node.node.address, token=token, namespace="prod") as author:
         author.configuration.publish("pay.yaml", "fee: 1\n")
 
@@ -167,13 +188,18 @@ def _kind_of(routes: ConsoleRoutes, link: str) -> tuple[object, ...]:
 @pytest.fixture(scope="module")
 def survey(context: BrowserContext) -> Survey:
     routes, page = ConsoleRoutes(), context.new_page()
-    waiting = routes.sample_paths()
+    waiting = [*routes.sample_paths(), *WITH_A_QUERY]
     pages, dialogs = {("",), *(_kind_of(routes, each) for each in waiting)}, set()
     forms: dict[tuple[str, str], Form] = {}
     out_of_view = {}
+    unvisited = {pattern for method, pattern in routes.added if method == "POST"}
 
     def collect(path: str, opener: str = "") -> None:
         out_of_view[f"{path} {opener}"] = page.evaluate("probe.outOfView()")
+        for address in page.evaluate("probe.targets()"):
+            # The result of a check holds the button that acts.
+            for each in (address, address.replace("/review/", "/do/")):
+                unvisited.discard(routes.pattern("POST", each))
         found = page.locator(FORMS).evaluate_all("forms => forms.map(probe.describe)")
         for position, (address, is_dialog, names) in enumerate(found):
             if is_dialog == bool(opener):
@@ -201,7 +227,12 @@ def survey(context: BrowserContext) -> Survey:
                 page.evaluate("document.getElementById('sheet').close()")
                 page.wait_for_selector("#sheet form", state="detached")
     page.close()
-    return Survey([*forms.values()], out_of_view)
+    return Survey([*forms.values()], out_of_view, unvisited)
+
+
+def test_the_sample_data_shows_every_form(survey: Survey) -> None:
+    """A new form that needs further data fails here, instead of going untested."""
+    assert [each for each in survey.unvisited if not WITHOUT_A_FORM.match(each)] == []
 
 
 def test_every_button_is_in_view_at_1280_px(survey: Survey) -> None:
@@ -289,6 +320,11 @@ def _submit(page: Page, form: Locator) -> bool:
 def _reviewed(page: Page, place: Form, number: int) -> Locator:
     """Fill a form, and go as far as its last button."""
     form = _filled(page, place, number)
+    if "input" in (form.get_attribute("hx-trigger") or ""):
+        # It checks itself after a pause. A late check would show the other tab's change.
+        page.evaluate("probe.sent.length = 0")
+        form.dispatch_event("input")
+        page.wait_for_function("() => probe.sent.length > 0 && probe.open === 0")
     if (
         place.action.startswith("/review/")
         and (button := form.locator("button:not([type=button])")).count()

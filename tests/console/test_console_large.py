@@ -25,8 +25,6 @@ from ssgovern import Instance
 SERVICES, INSTANCES_EACH = 10_000, 20
 PAGE_BYTES_MAX = 300_000
 
-expect.set_options(timeout=60_000)
-
 
 class Large(NamedTuple):
     """The node, and the client that registered the instances."""

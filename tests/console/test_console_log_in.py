@@ -35,8 +35,6 @@ PAGES = (
 )
 CONTRAST = Path(__file__).with_name("contrast.js").read_text("utf-8")
 
-expect.set_options(timeout=20_000)
-
 
 def command(*arguments: str, said: str) -> str:
     """Run `ss-govern access`; return what it prints."""

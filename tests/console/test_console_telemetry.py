@@ -30,8 +30,6 @@ REDRAW = """() => {
 }"""
 """Replaces a chart as a live update does."""
 
-expect.set_options(timeout=60_000)
-
 
 class Observed:
     """A node with its collector, and a client that is `orders` and subscribes to `mail`."""

@@ -208,6 +208,17 @@ def test_machines_and_runtimes_are_sampled(shop: Reported) -> None:
     assert 0 < values["system.memory.usage"] < values["system.memory.limit"]
 
 
+def test_two_clusters_on_one_machine_both_get_its_samples(tmp_path: Path) -> None:
+    """The collectors that their nodes start have the same id."""
+    options = ["--telemetry-start", "always", "--telemetry-free-bytes", "0"]
+    options += ["--telemetry-http-port", "0", "--telemetry-grpc-port", "0"]
+    with ExitStack() as stack:
+        for name in ("first", "second"):
+            (place := tmp_path / name).mkdir()
+            (reported := Reported(stack, place, *options)).serve("stock", "")
+            reported.until("machines", lambda found: "system.cpu.utilization" in str(found))
+
+
 def test_programs_report_when_they_end(shop: Reported) -> None:
     """The last report leaves at exit, on a closed client and on a server's stop signal."""
     rarely = {"SS_GOVERN_REPORT_INTERVAL": "10"}

@@ -229,6 +229,14 @@ def test_every_page_names_what_is_missing(stores: Stores) -> None:
         assert ".[telemetry]" in none.page(path)
 
 
+def test_an_outage_is_explained_in_the_pages_language(stores: Stores) -> None:
+    """A collector writes its reason in English."""
+    visitor, down_ms = Visitor(stores), [(now_ms() - 9_000, now_ms() - 2_000)]
+    visitor.telemetry.absent = (MissingCollector(id="a", reason="it was down", down_ms=down_ms),)
+    assert "it was down" in visitor.page()
+    assert "中断了最多" in visitor.page("?lang=zh")
+
+
 def test_old_data_is_not_shown_as_new(stores: Stores) -> None:
     """Calls and samples that stopped say so, and an empty namespace says what to do."""
     visitor = Visitor(stores)
