@@ -87,9 +87,12 @@ class Poller:
     def is_served(self) -> bool:
         return all(each["tag"] for each in (*self.services.values(), *self.items.values()))
 
-    async def register(self, service: str) -> None:
+    def lease_token(self) -> str:
         secret = urlsafe_b64encode(blake2b(self.id.encode(), digest_size=16).digest())
-        self.lease = {"service": service, "token": f"ssl_{secret.decode().rstrip('=')}"}
+        return f"ssl_{secret.decode().rstrip('=')}"
+
+    async def register(self, service: str) -> None:
+        self.lease = {"service": service, "token": self.lease_token()}
         body = {"host": "10.0.0.1", "port": 80, "ttl_ms": 15_000}
         path = f"services/default/{service}/instances/{self.name}"
         headers = {"lease": self.lease["token"], "authorization": self.authorization}

@@ -1,16 +1,24 @@
-"""The bodies of `pollAll` and `getReporting`.
+"""The bodies of `pollAll`, `openStream` and `getReporting`.
 
 `pollAll` joins `pollServices`, `pollItems` and the renewal of a lease.
 """
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Any, ClassVar, Literal
 
-from pydantic import Field
+from pydantic import Field, JsonValue
 
+from ssgovern import limits
 from ssgovern.capabilities.polling.items.bodies import ItemsState, PolledItem
-from ssgovern.capabilities.polling.services.bodies import FollowedService, ProgramId, ServicesState
+from ssgovern.capabilities.polling.services.bodies import (
+    SERVICES_MAX,
+    FollowedAsk,
+    FollowedService,
+    FollowQuery,
+    ProgramId,
+    ServicesState,
+)
 from ssgovern.server.api.http.bodies import Body, Problem
 from ssgovern.server.api.http.parameters import Ask, Name
 
@@ -20,6 +28,8 @@ class HeldLease(Ask):
 
     service: Name = Field(description="in the group of the path")
     token: str = Field(max_length=64)
+    host: Name = Field(default="", description="the instance's, for a stream's expiry protection")
+    port: int = Field(default=0, ge=0, le=65_535)
 
 
 class ProgramState(Ask):
@@ -33,16 +43,28 @@ class ProgramState(Ask):
     )
 
 
+class StateChanges(Ask):
+    """What has changed since the state of the preceding `serial`. Other changes need a `state`."""
+
+    services: list[FollowedAsk] = Field(
+        default=[], max_length=SERVICES_MAX, description="added ones, and those with another tag"
+    )
+    items: ItemsState | None = None
+
+
 class PollAllAsk(Ask):
     """A program, and its state if that has changed."""
 
     in_audit: ClassVar[bool] = False
 
     id: ProgramId
-    serial: int = Field(ge=1, lt=1 << 63, description="higher for each request that has `state`")
+    serial: int = Field(
+        ge=1, lt=1 << 63, description="higher for each request with `state` or `changes`"
+    )
     state: ProgramState | None = Field(
         default=None, description="leave it out if it is that of `serial`, which was answered"
     )
+    changes: StateChanges | None = Field(default=None, description="instead of `state`")
 
 
 class ChangedService(FollowedService):
@@ -66,6 +88,51 @@ class PolledChanges(Body):
     reporting: str = Field(
         default="", description="the `tag` that `getReporting` would return; empty if it is unknown"
     )
+
+
+class StreamQuery(FollowQuery):
+    """How a stream is kept alive."""
+
+    wait: str = Field(
+        default="5s",
+        pattern=r"^([1-9][0-9]{2,3}ms|[1-9]s)$",
+        description="how often the node renews the program's lease; a third of its `ttl_ms`",
+    )
+    timeout_ms: int = Field(
+        default=5_000,
+        ge=limits.LEASE_TTL_MS_MIN,
+        le=limits.LEASE_TTL_MS_MAX,
+        description="after this silence, the program counts as dead; send a ping every second",
+    )
+    name: Name = Field(default="", description="names the program if a proxy prevents the upgrade")
+
+    @property
+    def waits(self) -> bool:
+        return False
+
+
+class StreamRequest(Ask):
+    """A program's message: a `poll`, or else a request below the path of its namespace."""
+
+    request: int = Field(ge=0, lt=1 << 63, description="repeated in the response")
+    poll: PollAllAsk | None = None
+    reporting: str | None = Field(
+        default=None,
+        max_length=64,
+        description="of the last poll; without it, each gets a response",
+    )
+    method: Literal["GET", "PUT", "POST", "DELETE"] = "GET"
+    path: str = Field(default="", max_length=2_000, pattern=r"^[A-Za-z0-9%/_.~:@*-]*$")
+    lease: str = Field(default="", max_length=64, pattern=r"^[A-Za-z0-9_-]*$")
+    body: JsonValue = None
+
+
+class StreamResponse(Body):
+    """A node's message. A poll gets none until the program lacks something."""
+
+    request: int
+    status: int
+    body: Any = Field(description="that of the HTTP response")
 
 
 class ReportTarget(Body):

@@ -8,15 +8,17 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from contextlib import closing
+from typing import NamedTuple
 
 from pydantic_core import to_json
 
 from ssgovern.capabilities.polling.bodies import PollAllAsk, ProgramState
-from ssgovern.capabilities.polling.items.bodies import ItemsPollAsk
+from ssgovern.capabilities.polling.items.bodies import ItemsPollAsk, ItemsState
 from ssgovern.capabilities.polling.leases import PolledLease
 from ssgovern.capabilities.polling.poll import Poll
 from ssgovern.capabilities.polling.programs import Program
 from ssgovern.capabilities.polling.services.bodies import FollowAsk, ServicesState
+from ssgovern.core.registry.silence import ClientOrigin
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, valid_key
 from ssgovern.server.api.http.answers import Answer
@@ -27,11 +29,44 @@ from ssgovern.server.api.http.request import WHO, ApiRequest
 _SECRETS_S = 2.0
 """How long the read of a secret may keep `pollAll` from sending a list."""
 _NOT_LOADED = "the items have not arrived at this node yet: try again, or ask another node"
-_CHANGES = (
-    b'{"node":%d,"resend":%b,"move":%b,"services":[%b],"items":[%b],"items_problem":%b,'
-    b'"lease_age_ms":%b,"lease_lost":%b,"reporting":"%b"}'
-)
 _BOOLEANS = b"false", b"true"
+
+
+class Changes(NamedTuple):
+    """The result of `pollAll`. Its services and items are JSON already."""
+
+    node: int
+    resend: bool
+    move: bool
+    services: Sequence[bytes]
+    items: Sequence[bytes]
+    items_problem: SsGovernError | None
+    lease_age_ms: int | None
+    lease_lost: bool
+    reporting: bytes
+
+    @property
+    def has_news(self) -> bool:
+        """Whether the program must act on this, apart from its lease's age and its reporting."""
+        is_order = self.resend or self.move or self.lease_lost
+        return is_order or bool(self.services or self.items or self.items_problem)
+
+    def encoded(self) -> bytes:
+        """Return a `PolledChanges`."""
+        problem = self.items_problem and problem_of(self.items_problem).model_dump()
+        return b"".join(
+            (
+                b'{"node":%d' % self.node,
+                b',"resend":%b' % _BOOLEANS[self.resend],
+                b',"move":%b' % _BOOLEANS[self.move],
+                b',"services":[%b]' % b",".join(self.services),
+                b',"items":[%b]' % b",".join(self.items),
+                b',"items_problem":%b' % to_json(problem),
+                b',"lease_age_ms":%b' % to_json(self.lease_age_ms),
+                b',"lease_lost":%b' % _BOOLEANS[self.lease_lost],
+                b',"reporting":"%b"}' % self.reporting,
+            )
+        )
 
 
 async def poll_services(context: ApiContext, request: ApiRequest) -> Answer:
@@ -80,6 +115,11 @@ async def poll_items(context: ApiContext, request: ApiRequest) -> Answer:
 
 async def poll_all(context: ApiContext, request: ApiRequest) -> Answer:
     """Renew a program's lease, note what it has applied, and wait for anything that it lacks."""
+    return Answer((await next_changes(context, request)).encoded())
+
+
+async def next_changes(context: ApiContext, request: ApiRequest) -> Changes:
+    """Handle one poll, whether it came as a request or through a stream."""
     asked = request.body
     assert isinstance(asked, PollAllAsk), "parsed as the operation declares"
     poll, state = Poll(context, request, asked.id), asked.state
@@ -88,26 +128,51 @@ async def poll_all(context: ApiContext, request: ApiRequest) -> Answer:
     if state is not None and not (state.services or state.items or state.lease):
         if program is not None:
             programs.end(program, program.services, program.items)
+        _keep_lease(poll, request, asked, None)
         return _answer(poll)
     poll.check_fitness()
     serial = 0 if program is None else program.serial
     # The node keeps no items that it has refused, so it needs their names for another attempt.
-    is_known = program is not None and asked.serial == serial and not program.items_problem
+    known_serial = asked.serial if asked.changes is None else asked.serial - 1
+    is_known = program is not None and known_serial == serial > 0 and not program.items_problem
     if asked.serial < serial or (state is None and not is_known):
         return _answer(poll, resend=True)
     lease = _lease_of(poll, program, state)
-    if lease is not None:
-        # First, because the poll may have to wait for its admission, or be refused.
-        programs.renewals.add(lease, request.scope.get(WHO))
+    # First, because the poll may have to wait for its admission, or be refused.
+    _keep_lease(poll, request, asked, lease)
     if state is not None:
         program = await poll.admit()
         if asked.serial < program.serial:
             return _answer(poll, resend=True)
         _set_state(poll, program, asked.serial, state, lease)
     assert program is not None, "a poll without a state has the serial of a known program"
+    if state is None and asked.changes is not None:
+        poll.change_services(program, asked.changes.services)
+        if asked.changes.items is not None:
+            _set_items(poll, program, asked.changes.items)
+        program.serial = asked.serial
     with closing(poll):
         poll.open(program.services, program.items if program.has_joint_items else None)
         return await _next_answer(poll, program, is_first=not serial)
+
+
+def _keep_lease(
+    poll: Poll, request: ApiRequest, asked: PollAllAsk, lease: PolledLease | None
+) -> None:
+    caller, stream, state = request.scope.get(WHO), poll.stream, asked.state
+    if stream is not None:
+        if state is not None:
+            stream.origin = _origin_of(state, poll.programs.node)
+        poll.programs.streams.keep(stream, lease, caller, asked.serial)
+    elif lease is not None:
+        poll.programs.renewals.add(lease, caller)
+
+
+def _origin_of(state: ProgramState, node: int) -> ClientOrigin | None:
+    if state.lease is None:
+        return None
+    zone = state.services.labels.get("zone", "") if state.services else ""
+    return ClientOrigin(state.lease.host, str(state.lease.port), zone, "native (stream)", node)
 
 
 def _lease_of(
@@ -128,15 +193,7 @@ def _set_state(
     programs, is_new = poll.programs, not program.serial
     name = state.items.name if state.items else state.lease and state.lease.service
     services = poll.follow_services(program, state.services or ServicesState(name=name or "?"))
-    program.items_problem = None
-    if state.items is not None and state.items.items:
-        try:
-            poll.follow_items(program, state.items)
-            program.has_joint_items = True
-        except SsGovernError as error:
-            program.items_problem = error
-    elif program.has_joint_items:
-        programs.end(program, program.items)
+    _set_items(poll, program, state.items)
     program.serial, program.lease = serial, lease
     if lease is not None:
         lease.on_news = services.wake_poll
@@ -146,7 +203,19 @@ def _set_state(
         programs.moves.on_arrived(NodeId(state.last_node), program.id, serial)
 
 
-async def _next_answer(poll: Poll, program: Program, *, is_first: bool) -> Answer:
+def _set_items(poll: Poll, program: Program, items: ItemsState | None) -> None:
+    program.items_problem = None
+    if items is not None and items.items:
+        try:
+            poll.follow_items(program, items)
+            program.has_joint_items = True
+        except SsGovernError as error:
+            program.items_problem = error
+    elif program.has_joint_items:
+        poll.programs.end(program, program.items)
+
+
+async def _next_answer(poll: Poll, program: Program, *, is_first: bool) -> Changes:
     """Wait until there is something to send. A first answer also says that the node serves."""
     services, lease = program.services, program.lease
     items = program.items if program.has_joint_items else None
@@ -197,23 +266,13 @@ def _answer(
     *,
     resend: bool = False,
     move: bool = False,
-) -> Answer:
-    """Return a `PolledChanges`."""
-    age_ms = b"null"
+) -> Changes:
+    age_ms = None
     if lease is not None and lease.renewed_s is not None:
-        age_ms = b"%d" % ((asyncio.get_running_loop().time() - lease.renewed_s) * 1000.0)
+        age_ms = int((asyncio.get_running_loop().time() - lease.renewed_s) * 1000.0)
     program, reporting = poll.programs.find(poll.session_id), b""
     if program is not None and program.services is not None:
         reporting = poll.programs.reporting.tag_of(program.services.own)
-    fields = (
-        poll.programs.node,
-        _BOOLEANS[resend],
-        _BOOLEANS[move],
-        b",".join(services),
-        b",".join(items),
-        b"null" if problem is None else to_json(problem_of(problem).model_dump()),
-        age_ms,
-        _BOOLEANS[lease is not None and lease.is_lost],
-        reporting,
-    )
-    return Answer(_CHANGES % fields)
+    is_lost = lease is not None and lease.is_lost
+    node = poll.programs.node
+    return Changes(node, resend, move, services, items, problem, age_ms, is_lost, reporting)

@@ -1,7 +1,7 @@
-"""Renews the leases that come with polls, in batches, so that no poll waits for a primary.
+"""Renews the leases of polls and streams, in batches, so that no poll waits for a primary.
 
-Invariant: a lease is renewed only because a poll has just arrived, so a dead program's lease
-expires as soon as if the program had renewed it itself.
+Invariant: a lease is renewed only because a poll has just arrived or a stream is open, so a dead
+program's lease expires at least as soon as if the program had renewed it itself.
 """
 
 from __future__ import annotations
@@ -9,10 +9,11 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine
+from typing import NamedTuple
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ServiceKey, shard_of
-from ssgovern.sdk.client.registering.registrar import LeaseGrant
+from ssgovern.sdk.client.registering.registrar import LeaseGrant, StreamGrant
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.endpoints.leases import registrar_of, secret_of
 from ssgovern.server.service.access import Access, Principal
@@ -41,6 +42,14 @@ class PolledLease:
         return f"<PolledLease {self.key} lost={self.is_lost}>"
 
 
+class _Batch(NamedTuple):
+    """The caller's rights apply, and a slow primary must delay no other."""
+
+    caller: Principal | None
+    primary: NodeId
+    is_of_streams: bool
+
+
 class Renewals:
     """The leases that are due for renewal at one node."""
 
@@ -53,32 +62,42 @@ class Renewals:
         self._backend = backend
         self._access = access
         self._start = start
-        self._due: dict[tuple[Principal | None, NodeId], dict[PolledLease, None]] = {}
-        """By caller, whose rights apply, and by primary, so that a slow one delays no other."""
+        self._due: dict[_Batch, dict[PolledLease, LeaseGrant]] = {}
 
-    def add(self, lease: PolledLease, caller: Principal | None) -> None:
-        """Renew a lease soon, if the caller may. If not, its own renewal will tell it why."""
+    def add(
+        self, lease: PolledLease, caller: Principal | None, stream: StreamGrant | None = None
+    ) -> None:
+        """Renew or release a lease soon, if the caller may. If not, its own renewal says why."""
         if lease.is_lost or not self._access.allows(caller, "register", lease.key):
             return
         if not self._due:
             self._start(self._renew_soon())
         primary = self._backend.cluster_client.known_primary(shard_of(*lease.key))
-        self._due.setdefault((caller, primary), {})[lease] = None
+        due = self._due.setdefault(_Batch(caller, primary, stream is not None), {})
+        # The news of a program's earlier stream must not replace that of its present one.
+        queued = due.get(lease)
+        if not (stream and isinstance(queued, StreamGrant) and stream.serial < queued.serial):
+            due[lease] = stream or lease.grant
 
     async def _renew_soon(self) -> None:
         await asyncio.sleep(_BATCH_S)
         due, self._due = self._due, {}
-        for (caller, _), leases in due.items():
-            self._start(self._renew(caller, list(leases)))
+        for batch, leases in due.items():
+            self._start(self._renew(batch, leases))
 
-    async def _renew(self, caller: Principal | None, leases: list[PolledLease]) -> None:
+    async def _renew(self, batch: _Batch, leases: dict[PolledLease, LeaseGrant]) -> None:
         began_s = asyncio.get_running_loop().time()
         try:
-            registrar = registrar_of(self._backend, self._access.reach(caller, "register"))
-            outcomes = await registrar.renew_all([(each.key, each.grant) for each in leases])
+            registrar = registrar_of(self._backend, self._access.reach(batch.caller, "register"))
+            outcomes = await registrar.renew_all(
+                [(lease.key, grant) for lease, grant in leases.items()],
+                of_connections=batch.is_of_streams,
+            )
         except SsGovernError as error:
             outcomes = [error] * len(leases)
-        for lease, outcome in zip(leases, outcomes, strict=True):
+        for (lease, grant), outcome in zip(leases.items(), outcomes, strict=True):
+            if isinstance(grant, StreamGrant) and grant.is_release:
+                continue
             if isinstance(outcome, SsGovernError):
                 # The program sees the lease age, and then renews it by itself.
                 _logger.debug("%r was not renewed: %s", lease, outcome)

@@ -6,7 +6,12 @@ from functools import cache
 from importlib import import_module
 
 from ssgovern import limits
-from ssgovern.capabilities.polling.bodies import PollAllAsk, PolledChanges
+from ssgovern.capabilities.polling.bodies import (
+    PollAllAsk,
+    PolledChanges,
+    StreamQuery,
+    StreamResponse,
+)
 from ssgovern.capabilities.polling.items.bodies import ItemsPollAsk, PolledItems
 from ssgovern.capabilities.polling.reporting import GET_REPORTING
 from ssgovern.capabilities.polling.services import bodies
@@ -26,6 +31,17 @@ def _lazily(module: str, name: str) -> Handle:
 
 
 OPERATIONS = (
+    Operation(
+        "openStream",
+        f"{FOLLOWING}/stream",
+        "Open a WebSocket that carries pollAll, heartbeats and a program's other requests",
+        StreamResponse,
+        _lazily("stream", "open_stream"),
+        StreamQuery,
+        anywhere=True,
+        other_action="register",
+        action="read",
+    ),
     Operation(
         "pollAll",
         f"{FOLLOWING}/all",

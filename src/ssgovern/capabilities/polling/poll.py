@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections.abc import Sequence
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import ItemsFor
@@ -16,8 +17,9 @@ from ssgovern.capabilities.polling.items.follower import ItemsFollower, Secret
 from ssgovern.capabilities.polling.programs import Program, session_id_of
 from ssgovern.capabilities.polling.requested import requested_by
 from ssgovern.capabilities.polling.service import PollingService
-from ssgovern.capabilities.polling.services.bodies import FollowQuery, ServicesState
+from ssgovern.capabilities.polling.services.bodies import FollowedAsk, FollowQuery, ServicesState
 from ssgovern.capabilities.polling.services.follower import ServicesFollower
+from ssgovern.capabilities.polling.stream_leases import STREAM, ProgramStream
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -53,6 +55,7 @@ class Poll:
         "_signal",
         "programs",
         "session_id",
+        "stream",
     )
 
     def __init__(self, context: ApiContext, request: ApiRequest, program_id: str) -> None:
@@ -74,7 +77,8 @@ class Poll:
         self._context = context
         self._request = request
         self._program_id = program_id
-        self._signal = Signal()
+        self.stream: ProgramStream | None = request.scope.get(STREAM)
+        self._signal = Signal() if self.stream is None else self.stream.signal
         self._open: tuple[PollingSubscriber, ...] = ()
         absences = self.programs.applied.absences
         if self.session_id in absences:
@@ -133,6 +137,15 @@ class Poll:
             raise
         return services
 
+    def change_services(self, program: Program, changed: Sequence[FollowedAsk]) -> None:
+        """Add some services to a program's, or note their applied tags. Raises OverloadedError."""
+        assert program.services is not None, "`pollAll` gives every program its services"
+        try:
+            program.services.change(changed, self._problem_of)
+        except SsGovernError:
+            self.programs.end(program, program.services)
+            raise
+
     def follow_items(self, program: Program, state: ItemsState) -> ItemsFollower:
         """Give a program the items that the poll names. Raises if it may not follow one."""
         items = program.items or self.programs.items_of(program, self.key_of(""), self._address())
@@ -164,6 +177,8 @@ class Poll:
     @property
     def is_latest(self) -> bool:
         """Whether no later poll has come, and the node still serves the program."""
+        if self.stream is not None and self.stream.has_newer:
+            return False
         return all(each.poll is self._signal for each in self._open)
 
     async def wait(self) -> bool:
@@ -188,7 +203,9 @@ class Poll:
             services.rights_seen = self.programs.rights_revision
         if not services.is_due:
             return []
-        merge_s, latest_s = self.programs.batching(self._deadline_s - _TICK_S)
+        merge_s, latest_s = self.programs.batching(
+            self._deadline_s - _TICK_S, is_stream=self.stream is not None
+        )
         changed = services.changes(merge_s, latest_s, as_deltas=as_deltas)
         self._held_until_s = services.held_until_s
         self._note_progress(services, is_behind=services.is_due)

@@ -20,6 +20,7 @@ from ssgovern.capabilities.polling.moves import Moves
 from ssgovern.capabilities.polling.report_settings import ReportSettings
 from ssgovern.capabilities.polling.room import Room
 from ssgovern.capabilities.polling.services.follower import ServicesFollower
+from ssgovern.capabilities.polling.stream_leases import StreamLeases
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber, Wakeups
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ServiceKey, SessionId
@@ -85,6 +86,7 @@ class Programs:
         room: Room,
         start: Callable[[Coroutine[None, None, None]], asyncio.Task[None]],
     ) -> None:
+        self.start = start
         self.node = NodeId(context.config.node.id)
         self.cluster, self.applied = context.cluster, context.applied
         most = context.config.limits.followed_max
@@ -92,12 +94,14 @@ class Programs:
             self.node, backend.registry, self.applied, self.cluster, start, most
         )
         self.renewals = Renewals(backend, context.access, start)
+        share = context.config.protection.share
+        self.streams = StreamLeases(self.renewals, context.loads.hold, backend.fitness, share)
         self.reporting = ReportSettings(backend, self.copies, start)
         self.moves = Moves(context.loads, self.cluster, start)
         self.dismissals = Dismissals(backend.fitness)
         self.rights_revision = 0
         """Grows with every change of anybody's rights."""
-        self._room = room
+        self.room = room
         self._admission = context.admission
         self._hold = context.loads.hold
         self._wakeups = Wakeups()
@@ -107,17 +111,19 @@ class Programs:
         backend.fitness.listeners[self._on_unfit] = None
         context.access.listeners.append(self._on_rights)
         start(self._sweep())
+        start(self.streams.watch())
         start(self.moves.rebalance())
 
-    def batching(self, poll_ends_s: float) -> tuple[float, float]:
+    def batching(self, poll_ends_s: float, *, is_stream: bool) -> tuple[float, float]:
         """Return for how long after an answer additions to a list are batched, and until when.
 
         Each answer costs a request with the program's state, which is most of what a starting fleet
         costs its node. In an overload, that would leave no time for the programs that still wait.
+        A stream's acknowledgement is cheap, so its additions are batched only in an overload.
         """
         if self._wakeups.loop.time() - self._admission.behind_s < _CALM_AFTER_S:
             return _OVERLOADED_MERGE_S, math.inf
-        return _MERGE_S, poll_ends_s
+        return 0.0 if is_stream else _MERGE_S, poll_ends_s
 
     def find(self, session_id: SessionId) -> Program | None:
         """Return a program that the node serves."""
@@ -130,10 +136,10 @@ class Programs:
         before it awaits anything.
         """
         if session_id not in self._programs:
-            await self._room.admit(caller, until_s)
+            await self.room.admit(caller, until_s)
         await self.copies.open()
         if session_id not in self._programs:
-            self._room.acquire(caller)
+            self.room.acquire(caller)
             self._programs[session_id] = Program(session_id, caller)
         return self._programs[session_id]
 
@@ -175,7 +181,7 @@ class Programs:
                 program.items, program.has_joint_items = None, False
         if not (program.services or program.items) and self._programs.get(program.id) is program:
             del self._programs[program.id]
-            self._room.release(program.caller)
+            self.room.release(program.caller)
 
     def on_moved(self, moved: Sequence[tuple[SessionId, int]]) -> None:
         """Forget programs that now poll another node, unless they return with a higher serial."""

@@ -22,6 +22,8 @@ from ssgovern.wire.pb.health_pb2 import PollingFacts
 _logger = logging.getLogger("ssgovern.polling")
 
 _SHARE_OF_CONNECTIONS = 0.8
+_NAMED_MAX, _NAMED_S = 10, 180.0
+"""A starter that polls tries to open a stream again about once a minute."""
 _REMEDIES = {
     "setting": "raise limits.polling_programs_max",
     "connections": "raise limits.connections_max",
@@ -70,6 +72,7 @@ class Room:
         self.refused = 0
         self._refused_lately = 0
         self._refused_s = self._logged_s = -math.inf
+        self._without_upgrade_s: dict[str, float] = {}
 
     def __len__(self) -> int:
         return len(self._shares)
@@ -98,6 +101,13 @@ class Room:
         """Stop counting a program."""
         self._shares.release(caller)
 
+    def on_no_upgrade(self, program: str) -> None:
+        """Note a program that must poll, because a proxy has kept it from opening a stream."""
+        self._without_upgrade_s.pop(program, None)
+        self._without_upgrade_s[program] = self._loop.time()
+        if len(self._without_upgrade_s) > _NAMED_MAX:
+            del self._without_upgrade_s[next(iter(self._without_upgrade_s))]
+
     def facts(self) -> PollingFacts:
         """Return the numbers for `doctor`."""
         is_recent = (self._loop.time() - self._refused_s) * 1000.0 < limits.OVERLOAD_REPORTED_MS
@@ -106,6 +116,11 @@ class Room:
             programs_max=self._shares.room,
             bound=self._bound,
             refused=self._refused_lately if is_recent else 0,
+            without_upgrade=[
+                program
+                for program, at_s in self._without_upgrade_s.items()
+                if self._loop.time() - at_s < _NAMED_S
+            ],
         )
 
     def _check(self, caller: str) -> None:

@@ -6,7 +6,7 @@ heartbeat when that time comes, it is rescheduled (a lazy form of ZooKeeper's Ex
 heartbeat costs O(1) and a tick costs O(sessions due).
 
 A lease is a session without a connection. It has its own TTL and is renewed by requests that carry
-its secret.
+its secret. A node that renews it for a program's stream *releases* it when the program dies.
 
 A session that owns nothing on this node may be *quiet*: its client sends heartbeats less often, and
 `quiet_ms` is added to its TTL. The session loses this extra time as soon as it may own an instance
@@ -37,6 +37,8 @@ from ssgovern.model import SHARDS, SessionId, ShardId
 
 _POSTPONED_MS = 1_000
 """How soon a session whose expiry was postponed is looked at again."""
+_RELEASED_MS = 100
+"""How long a released lease waits for the renewal of a stream that has just begun elsewhere."""
 _HELD_PER_TICK = 20_000
 """Sets how many ticks are skipped while many sessions are held, that is, their expiry is delayed.
 
@@ -74,11 +76,13 @@ class ServerSession:
         "is_cut_off",
         "is_lease",
         "is_of_connection",
+        "is_streamed",
         "last_heard_ms",
         "late_after_ms",
         "origin",
         "quiet_ms",
         "shards",
+        "stream_serial",
         "ttl_ms",
         "via_node",
         "wheel_slot",
@@ -116,6 +120,10 @@ class ServerSession:
         """The node that received a lease's last renewal from its client; 0 if that is not known."""
         self.is_of_connection = False
         """Whether `via_node` renews the lease by itself while its client's connection is open."""
+        self.stream_serial = 0
+        """The highest serial of the streams that have renewed the lease."""
+        self.is_streamed = False
+        """Whether that stream may release the lease: the client has not renewed it by itself."""
         self.origin: ClientOrigin | None = None
         """A cache for `SessionTable.describe`."""
         self.ended = False
@@ -411,7 +419,13 @@ class SessionTable:
         self.touch(session, now_ms)
 
     def on_renewal(
-        self, lease: ServerSession, now_ms: float, via_node: int, *, is_of_connection: bool
+        self,
+        lease: ServerSession,
+        now_ms: float,
+        via_node: int,
+        *,
+        is_of_connection: bool,
+        stream_serial: int = 0,
     ) -> None:
         """Give a lease a full TTL, and learn when and where to expect its next renewal."""
         # Most clients renew three times in a TTL, and some of their renewals come early.
@@ -421,7 +435,19 @@ class SessionTable:
             lease.ttl_ms, math.inf if is_of_connection else interval_ms
         )
         lease.via_node, lease.is_of_connection, lease.origin = via_node, is_of_connection, None
+        if stream_serial and stream_serial >= lease.stream_serial:
+            lease.stream_serial, lease.is_streamed = stream_serial, True
+        elif not is_of_connection:
+            lease.is_streamed = False
         self.renew(lease, now_ms)
+
+    def release(self, lease: ServerSession, stream_serial: int, now_ms: float) -> None:
+        """Let a lease expire soon, because its stream has ended, unless there is a later stream."""
+        if lease.is_streamed and stream_serial >= lease.stream_serial:
+            # The stream's node has already waited for the grace period of a closed connection.
+            waited_ms = self._timing.close_grace_ms - _RELEASED_MS
+            self._set_connection(lease, None, self._running_ms(now_ms) - waited_ms)
+            self._reschedule(lease)
 
     def renew_all(self, now_ms: float) -> None:
         """Give every session a full TTL, after a period in which this node was unreachable."""

@@ -14,7 +14,7 @@ from ssgovern.server.health.backups import check_backups
 from ssgovern.server.health.causes import WITHDRAWALS
 from ssgovern.server.health.findings import Finding, by_node, found, grouped, span
 from ssgovern.server.health.links import check_links, check_packet_loss
-from ssgovern.server.health.polling import check_polling_room, check_polling_spread
+from ssgovern.server.health.polling import check_polling_room, check_polling_spread, check_streams
 from ssgovern.wire.pb.health_pb2 import CertificateFacts, NodeFacts, NodeReport
 
 Facts = Mapping[int, NodeFacts]
@@ -62,6 +62,7 @@ def check_nodes(reports: Sequence[NodeReport], live: Sequence[int]) -> Iterator[
     yield from _ended_protection(facts)
     yield from check_polling_room(facts)
     yield from check_polling_spread(facts)
+    yield from check_streams(facts)
     yield from _secrets(facts)
     yield from _settings(facts)
     yield from check_backups(facts)

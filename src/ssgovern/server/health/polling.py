@@ -33,6 +33,14 @@ def check_polling_spread(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
         yield found("polling-spread", "advice", unused, detail)
 
 
+def check_streams(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
+    """Name the starters that poll, because a proxy has kept them from opening a stream."""
+    named = {node: each.polling.without_upgrade for node, each in facts.items()}
+    if nodes := [node for node, programs in named.items() if programs]:
+        detail = ", ".join(sorted({program for node in nodes for program in named[node]}))
+        yield found("polling-upgrade", "advice", nodes, detail)
+
+
 def check_polling_room(facts: Mapping[int, NodeFacts]) -> Iterator[Finding]:
     """Report the nodes that refuse programs, or else a cluster that soon may."""
     polled = {node: each.polling for node, each in facts.items() if each.polling.programs_max}

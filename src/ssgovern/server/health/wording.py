@@ -520,6 +520,18 @@ WORDING = {
         ),
         _MORE_POLLING_ROOM,
     ),
+    "polling-upgrade": (
+        Text(
+            "a proxy in front of {nodes} drops the header Upgrade, so Spring starters poll, and a"
+            " dead instance stays listed for up to 15 s",
+            "节点 {ids} 前面的代理丢弃了 Upgrade 请求头，因此 Spring starter 只能轮询，"
+            "已停止的实例最多会在列表中保留 15 秒",
+        ),
+        Text(
+            'let the proxy pass WebSockets, as "Behind a reverse proxy" in the manual shows.',
+            "请让代理转发 WebSocket，参见手册中关于反向代理的页面。",
+        ),
+    ),
     "polling-spread": (
         Text("no Spring starter uses {nodes}", "没有 Spring starter 使用节点 {ids}"),
         Text(

@@ -147,11 +147,17 @@ class Leases:
             lease.ended or not lease.is_lease or not lease.shards >> shard & 1
         ):
             lease = None
-        if lease is not None:
+        if lease is not None and renewal.is_release:
+            self._table.release(lease, renewal.stream_serial, now_ms)
+        elif lease is not None:
             # Renew before checking that the shard is available. A lease that is renewed on time
             # then survives a period in which its shard is unavailable.
             self._table.on_renewal(
-                lease, now_ms, request.via_node, is_of_connection=request.is_of_connections
+                lease,
+                now_ms,
+                request.via_node,
+                is_of_connection=request.is_of_connections,
+                stream_serial=renewal.stream_serial,
             )
         self._registry.placement.check_read(shard, replica_too=False)
         if lease is None or self._maybe_forget(lease, self._registry.state_at(shard)):

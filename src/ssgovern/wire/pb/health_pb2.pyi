@@ -154,16 +154,18 @@ class ProtectionFacts(_message.Message):
     def __init__(self, lasted_ms: _Optional[int] = ..., ended_ago_ms: _Optional[int] = ...) -> None: ...
 
 class PollingFacts(_message.Message):
-    __slots__ = ("programs", "programs_max", "bound", "refused")
+    __slots__ = ("programs", "programs_max", "bound", "refused", "without_upgrade")
     PROGRAMS_FIELD_NUMBER: _ClassVar[int]
     PROGRAMS_MAX_FIELD_NUMBER: _ClassVar[int]
     BOUND_FIELD_NUMBER: _ClassVar[int]
     REFUSED_FIELD_NUMBER: _ClassVar[int]
+    WITHOUT_UPGRADE_FIELD_NUMBER: _ClassVar[int]
     programs: int
     programs_max: int
     bound: str
     refused: int
-    def __init__(self, programs: _Optional[int] = ..., programs_max: _Optional[int] = ..., bound: _Optional[str] = ..., refused: _Optional[int] = ...) -> None: ...
+    without_upgrade: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, programs: _Optional[int] = ..., programs_max: _Optional[int] = ..., bound: _Optional[str] = ..., refused: _Optional[int] = ..., without_upgrade: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class OverloadFacts(_message.Message):
     __slots__ = ("shortage", "port", "turned_away")

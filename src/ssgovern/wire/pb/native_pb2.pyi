@@ -381,14 +381,18 @@ class RenewRequest(_message.Message):
     def __init__(self, renewals: _Optional[_Iterable[_Union[Renewal, _Mapping]]] = ..., reach: _Optional[_Iterable[_Union[_model_pb2.ServiceKey, _Mapping]]] = ..., via_node: _Optional[int] = ..., is_of_connections: _Optional[bool] = ...) -> None: ...
 
 class Renewal(_message.Message):
-    __slots__ = ("service", "session_id", "session_secret")
+    __slots__ = ("service", "session_id", "session_secret", "stream_serial", "is_release")
     SERVICE_FIELD_NUMBER: _ClassVar[int]
     SESSION_ID_FIELD_NUMBER: _ClassVar[int]
     SESSION_SECRET_FIELD_NUMBER: _ClassVar[int]
+    STREAM_SERIAL_FIELD_NUMBER: _ClassVar[int]
+    IS_RELEASE_FIELD_NUMBER: _ClassVar[int]
     service: _model_pb2.ServiceKey
     session_id: bytes
     session_secret: bytes
-    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., session_id: _Optional[bytes] = ..., session_secret: _Optional[bytes] = ...) -> None: ...
+    stream_serial: int
+    is_release: bool
+    def __init__(self, service: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., session_id: _Optional[bytes] = ..., session_secret: _Optional[bytes] = ..., stream_serial: _Optional[int] = ..., is_release: _Optional[bool] = ...) -> None: ...
 
 class RenewResult(_message.Message):
     __slots__ = ("known", "ttl_ms", "error")

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Sequence
 
 from ssgovern import limits
 from ssgovern.capabilities.polling.copies import SharedCopies
-from ssgovern.capabilities.polling.services.bodies import FollowedAsk, ServicesState
+from ssgovern.capabilities.polling.services.bodies import SERVICES_MAX, FollowedAsk, ServicesState
 from ssgovern.capabilities.polling.services.rendering import ServiceRendering, Variant
 from ssgovern.capabilities.polling.services.shared_service import (
     NO_TRIALS,
@@ -17,6 +17,7 @@ from ssgovern.capabilities.polling.services.shared_service import (
     service_of,
 )
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber, Wakeups
+from ssgovern.errors import LimitExceededError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import Usage
 from ssgovern.sdk.configuration.audience import AudienceIdentity
@@ -165,15 +166,28 @@ class ServicesFollower(PollingSubscriber):
                 name = each.service, each.own
                 use = before.pop(name, None) or self._uses.get(name) or self._add(each, problem_of)
                 self._uses[name] = use
-                if use.applied != each.applied:
-                    use.applied, self.is_due = each.applied, True
-                    is_ours = not use.applied or (use.sent and use.sent[0] == use.applied)
-                    use.brought_s = None if is_ours else self._wakeups.loop.time()
-                use.fault = each.fault
+                self._note_applied(use, each)
         finally:
             for use in before.values():
                 use.follow(None)
                 self.is_due = True
+
+    def change(self, changed: Sequence[FollowedAsk], problem_of: ProblemOf) -> None:
+        """Like `update`, but for some services only. Also raises LimitExceededError."""
+        for followed in changed:
+            if (name := (followed.service, followed.own)) not in self._uses:
+                if len(self._uses) >= SERVICES_MAX:
+                    reason = f"a program follows at most {SERVICES_MAX} services"
+                    raise LimitExceededError(reason, field="services", limit=SERVICES_MAX)
+                self._uses[name] = self._add(followed, problem_of)
+            self._note_applied(self._uses[name], followed)
+
+    def _note_applied(self, use: _Use, followed: FollowedAsk) -> None:
+        if use.applied != followed.applied:
+            use.applied, self.is_due = followed.applied, True
+            is_ours = not use.applied or (use.sent and use.sent[0] == use.applied)
+            use.brought_s = None if is_ours else self._wakeups.loop.time()
+        use.fault = followed.fault
 
     def check_rights(self, problem_of: ProblemOf) -> None:
         """Start or stop following each service, after the program's rights have changed."""

@@ -13,7 +13,7 @@ from ssgovern.capabilities.configuration.http.parameters import AcceptQuery
 from ssgovern.capabilities.rules.http import bodies
 from ssgovern.errors import ErrorCode
 from ssgovern.sdk.configuration import limits as config_limits
-from ssgovern.server.api.http.answers import Answer, Stream
+from ssgovern.server.api.http.answers import Answer, Stream, Upgrade
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.operation import (
     CHANGING,
@@ -32,7 +32,7 @@ def _lazily(name: str) -> Handle:
     Nodes can then start without importing YAML and the checks of rules.
     """
 
-    async def handle(context: ApiContext, request: ApiRequest) -> Answer | Stream:
+    async def handle(context: ApiContext, request: ApiRequest) -> Answer | Stream | Upgrade:
         handler: Handle = getattr(import_module("ssgovern.capabilities.rules.http.handlers"), name)
         return await handler(context, request)
 

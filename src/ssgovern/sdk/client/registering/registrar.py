@@ -102,6 +102,14 @@ class LeaseGrant:
         return wire
 
 
+@dataclass(frozen=True, slots=True)
+class StreamGrant(LeaseGrant):
+    """A lease that a node renews or releases for a program's stream. See `Renewal` in the proto."""
+
+    serial: int = 0
+    is_release: bool = False
+
+
 class InstanceRef(NamedTuple):
     """The instance that a request changes, who asks for it, and under which conditions."""
 
@@ -388,9 +396,11 @@ def _batched(
             batch = filling[target] = _Renewals(key, native_pb2.RenewRequest(), [])
             batches.append(batch)
         batch.indices.append(index)
-        batch.request.renewals.add(
+        renewal = batch.request.renewals.add(
             service=key_to_wire(key), session_id=lease.id, session_secret=lease.secret
         )
+        if isinstance(lease, StreamGrant):
+            renewal.stream_serial, renewal.is_release = lease.serial, lease.is_release
     return batches
 
 

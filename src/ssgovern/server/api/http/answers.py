@@ -1,11 +1,13 @@
-"""The results of an operation: a document or an event stream."""
+"""The results of an operation: a document, an event stream or a WebSocket."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Awaitable, Callable
 from dataclasses import dataclass
 
 from pydantic import BaseModel
+
+from ssgovern.server.api.http.websocket import Session
 
 
 @dataclass(frozen=True, slots=True)
@@ -26,3 +28,10 @@ class Stream:
     """A stream of server-sent events, which ends with its generator."""
 
     events: AsyncGenerator[bytes]
+
+
+@dataclass(frozen=True, slots=True)
+class Upgrade:
+    """Turns the connection into a WebSocket. `serve` is cancelled when the connection ends."""
+
+    serve: Callable[[Session], Awaitable[None]]

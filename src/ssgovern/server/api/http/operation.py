@@ -11,7 +11,7 @@ from pydantic import BaseModel
 from ssgovern import limits
 from ssgovern.errors import ErrorCode
 from ssgovern.server.api.http import parameters
-from ssgovern.server.api.http.answers import Answer, Stream
+from ssgovern.server.api.http.answers import Answer, Stream, Upgrade
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.request import ApiRequest
 from ssgovern.server.service.guards import Guard
@@ -73,7 +73,7 @@ HEADERS = {
 UNSTATED = "unstated"
 """No role can grant this."""
 
-Handle = Callable[[ApiContext, ApiRequest], Awaitable[Answer | Stream]]
+Handle = Callable[[ApiContext, ApiRequest], Awaitable[Answer | Stream | Upgrade]]
 
 
 @dataclass(frozen=True, slots=True)

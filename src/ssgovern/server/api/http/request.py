@@ -51,6 +51,8 @@ PACED_EXTENSION = "ssgovern.paced"
 """The scope's extension that says whether a new connection of this program would need admission."""
 ADMITTED_EXTENSION = "ssgovern.admitted"
 """The scope's extension that says whether this is the first request after such an admission."""
+UPGRADE_EXTENSION = "ssgovern.upgrade"
+"""The scope's extension that makes the connection a `WebSocket`, if the client asks for one."""
 TIME_EXTENSION = "ssgovern.time"
 """The key in `scope["extensions"]` for the function that resets a request's timeout."""
 WHO = "ssgovern.who"
@@ -187,7 +189,7 @@ def _parsed_query(kind: type[M], text: str) -> M:
     try:
         return kind.model_validate(_coerced(kind, given))
     except ValidationError as error:
-        raise _fault_of(error, kind) from None
+        raise fault_of(error, kind) from None
 
 
 async def body_of(
@@ -221,7 +223,7 @@ async def body_of(
     try:
         return _body(kind, text)
     except ValidationError as error:
-        raise _fault_of(error, kind) from None
+        raise fault_of(error, kind) from None
 
 
 def _body(kind: type[M], text: str) -> M:
@@ -273,7 +275,7 @@ async def _read(receive: Receive, most: int) -> bytes:
             return b"".join(parts)
 
 
-def _fault_of(error: ValidationError, kind: type[BaseModel]) -> InvalidArgumentError:
+def fault_of(error: ValidationError, kind: type[BaseModel]) -> InvalidArgumentError:
     """Convert the first validation error, without echoing the submitted value."""
     fault = error.errors(include_input=False, include_url=False)[0]
     name = ".".join(str(part) for part in fault["loc"])[:100] or "body"

@@ -14,7 +14,7 @@ import json
 import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from typing import TypeAlias
 from urllib.parse import unquote
 
@@ -32,7 +32,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model.hosts import folded, is_loopback
 from ssgovern.server.api.http import request as reading
-from ssgovern.server.api.http.answers import Answer, Stream
+from ssgovern.server.api.http.answers import Answer, Stream, Upgrade
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.bodies import Health, Problem
 from ssgovern.server.api.http.cancellation import ListenerLeft, Listeners
@@ -50,10 +50,12 @@ from ssgovern.server.api.http.port.auth import (
 )
 from ssgovern.server.api.http.port.proxies import ProxySettings, is_of_browser, may_be_of_anybody
 from ssgovern.server.api.http.port.routing import Routes
+from ssgovern.server.api.http.port.subrequests import subrequest
 from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, STATUSES, RefusedError, refusal
 from ssgovern.server.api.http.reference import REFERENCE_PATH, reference_page, reference_policy
 from ssgovern.server.api.http.request import ApiRequest
 from ssgovern.server.api.http.sse import failure, not_now
+from ssgovern.server.api.http.websocket import Session, WebSocket
 from ssgovern.server.service.guards import forwarding
 
 log = logging.getLogger("ssgovern.http")
@@ -297,6 +299,8 @@ class HttpApp:
                 answer = await target.handle(self.context, request)
         if isinstance(answer, Stream):
             await self._stream(answer, scope, send, check)
+        elif isinstance(answer, Upgrade):
+            await self._upgrade(answer, request, check)
         else:
             await _send_document(send, target, answer, headers)
 
@@ -320,6 +324,23 @@ class HttpApp:
         finally:
             await stream.events.aclose()
         await send({"type": "http.response.body", "body": last, "more_body": False})
+
+    async def _upgrade(
+        self, upgrade: Upgrade, request: ApiRequest, check: Callable[[], None]
+    ) -> None:
+        """Serve a WebSocket until the client disconnects or loses permission."""
+        # A browser lets any page open a WebSocket, and sends the user's cookie with it.
+        self._outside.check_origin(request.headers)
+        extensions = request.scope["extensions"]
+        socket: WebSocket = extensions[reading.UPGRADE_EXTENSION]()
+        try:
+            async with self._listeners.listening(check, request.scope):
+                await upgrade.serve(Session(socket, check, partial(subrequest, self, request)))
+        except SsGovernError as error:
+            socket.close(error)
+        finally:
+            socket.close()
+            extensions[reading.CLOSE_EXTENSION]()
 
     def _check_host(self, headers: Mapping[str, str]) -> None:
         named = headers.get("host")

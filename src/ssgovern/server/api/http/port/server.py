@@ -50,8 +50,10 @@ from ssgovern.server.api.http.request import (
     OPENED_EXTENSION,
     PACED_EXTENSION,
     TIME_EXTENSION,
+    UPGRADE_EXTENSION,
 )
 from ssgovern.server.api.http.sse import not_now
+from ssgovern.server.api.http.websocket import WebSocket
 from ssgovern.transport.admission import PortGate, Refusal
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.http2 import PREFACE
@@ -321,6 +323,9 @@ class HttpConnection(HttpToolsProtocol):
         self._body_bytes = 0
         self._is_offer = False
         """Whether the current request asks for a protocol upgrade."""
+        self._websocket_key = ""
+        """The header Sec-WebSocket-Key, if the current request asks for a WebSocket."""
+        self._websocket: WebSocket | None = None
         self._refusal: tuple[SsGovernError, int] | None = None
         self._discarded_bytes: int | None = None
         """Bytes discarded since the connection was refused, or None if it was not refused."""
@@ -355,6 +360,8 @@ class HttpConnection(HttpToolsProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._host.room.on_closed(self)
+        if self._websocket is not None:
+            self._websocket.on_connection_lost()
         self._hang_up()
         super().connection_lost(exc)
         # Break the reference cycles between this connection and its requests. Otherwise these
@@ -362,7 +369,15 @@ class HttpConnection(HttpToolsProtocol):
         self.pipeline.clear()
         self._forget_request()
 
+    def shutdown(self) -> None:
+        if self._websocket is not None:
+            self._websocket.close()
+        super().shutdown()
+
     def data_received(self, data: bytes) -> None:
+        if self._websocket is not None:
+            self._websocket.on_data(data)
+            return
         if self._discarded_bytes is not None:
             self._discarded_bytes += len(data)
             if self._discarded_bytes > limits.HTTP_LINGER_BYTES_MAX:
@@ -383,11 +398,11 @@ class HttpConnection(HttpToolsProtocol):
             self._refuse(*_head_too_large())
 
     def _parse(self, data: bytes) -> None:
-        """Feed the parser, ignoring requests for a protocol upgrade (RFC 9110, 7.8).
+        """Feed the parser. A request for a protocol upgrade (RFC 9110, 7.8) is an ordinary one.
 
         Java's HTTP client asks to upgrade to HTTP/2 in its first request. The parser assumes that
         the upgrade succeeds and skips the body, so the request is parsed again without its Upgrade
-        header.
+        header. Its handler may still accept a WebSocket.
         """
         while True:
             try:
@@ -421,7 +436,7 @@ class HttpConnection(HttpToolsProtocol):
 
     def is_due(self, now_s: float) -> bool:
         """Return whether the connection's deadline has passed."""
-        return now_s >= self._deadline_s
+        return now_s >= self._deadline_s and self._websocket is None
 
     def check_deadline(self, now_s: float) -> None:
         """End the connection if it made no progress in time."""
@@ -476,6 +491,7 @@ class HttpConnection(HttpToolsProtocol):
     def on_headers_complete(self) -> None:
         if self.parser.should_upgrade() and self.parser.get_method() != b"CONNECT":
             self._is_offer = True
+            self._websocket_key = _websocket_key(dict(self.headers))
             return
         self._in_head = False
         self._head_bytes = 0
@@ -508,7 +524,9 @@ class HttpConnection(HttpToolsProtocol):
             PACED_EXTENSION: self._has_polled and not self._is_proxy,
             ADMITTED_EXTENSION: self._is_admitted,
         }
-        self._is_admitted = False
+        if (key := self._websocket_key) and was_idle:
+            extensions[UPGRADE_EXTENSION] = lambda: self._upgrade(key)
+        self._is_admitted, self._websocket_key = False, ""
         self.scope["extensions"] = extensions  # type: ignore[typeddict-item]
         super().on_headers_complete()
         if version == "1.0":
@@ -544,6 +562,13 @@ class HttpConnection(HttpToolsProtocol):
     def send_400_response(self, msg: str) -> None:
         error, status = self._refusal or (RemoteProtocolError("this is not HTTP"), 400)
         self._refuse(error, status)
+
+    def _upgrade(self, key: str) -> WebSocket:
+        """Hand the connection over to a WebSocket, whose handler watches its heartbeats."""
+        self._websocket = WebSocket(self.transport, self.flow, key)
+        self.pipeline.clear()
+        self.flow.resume_reading()
+        return self._websocket
 
     def _client_address(self) -> str:
         """Return the client address under which this request is counted for the connection limits.
@@ -650,6 +675,12 @@ class _Unchunked:
         elif not self._is_sized:
             self._cycle.expected_content_length = len(message.get("body", b""))
         await self._send(message)
+
+
+def _websocket_key(headers: dict[bytes, bytes]) -> str:
+    is_websocket = headers.get(b"upgrade", b"").lower() == b"websocket"
+    is_known = is_websocket and headers.get(b"sec-websocket-version") == b"13"
+    return headers.get(b"sec-websocket-key", b"").decode("latin-1") if is_known else ""
 
 
 def _head_too_large() -> tuple[SsGovernError, int]:

@@ -1,0 +1,108 @@
+"""Decides when the program at the other end of a stream has died (ADR 120). Pure.
+
+Invariants: a stall of this node counts against no program; nothing is declared dead while the node
+is unfit, while the cluster is overloaded, or together with most of the node's streams.
+"""
+
+from __future__ import annotations
+
+from ssgovern.core.registry.expiry_hold import ExpiryHold
+from ssgovern.core.registry.silence import ClientOrigin, Silence, late_after_ms
+
+TICK_MS = 250
+HEARTBEAT_MS = 1_000
+RECONNECT_MS = 1_000
+"""The time that a program has to open another stream after its connection has closed."""
+_MASS_WINDOW_MS = 5_000
+_MASS_CLOSES_MIN, _MASS_CLOSES_ALWAYS = 2, 1_000
+"""Two suffice, since a lease expires without a release. A thousand cannot return in time."""
+
+
+class Heartbeats:
+    """What is known about the life of one stream's program. Times are of one monotonic clock."""
+
+    __slots__ = ("heard_ms", "origin", "timeout_ms")
+
+    def __init__(self, now_ms: float, timeout_ms: float) -> None:
+        self.heard_ms = now_ms
+        self.timeout_ms = timeout_ms
+        self.origin: ClientOrigin | None = None
+        """Where the program runs, while it has an instance."""
+
+    def silence(self, now_ms: float) -> Silence:
+        """Return how long the program has been silent."""
+        late_ms = late_after_ms(self.timeout_ms, HEARTBEAT_MS)
+        return Silence(now_ms - self.heard_ms, late_ms, self.timeout_ms)
+
+
+class Liveness:
+    """Watches the streams of one node."""
+
+    def __init__(self, hold: ExpiryHold, mass_share: float, now_ms: float) -> None:
+        """If more than `mass_share` of the streams close together, a proxy has probably failed."""
+        self._hold = hold
+        self._mass_share = mass_share
+        self._open: dict[Heartbeats, None] = {}
+        self._closed_ms: dict[Heartbeats, float] = {}
+        self._tick_ms = now_ms
+        self._mass_until_ms = now_ms
+        hold.silence.watch(
+            lambda: [stream for stream in self._open if stream.origin],
+            lambda stream: stream.silence(self._tick_ms),
+            lambda stream: stream.origin,
+        )
+
+    def on_opened(self, stream: Heartbeats) -> None:
+        """Start watching a stream."""
+        self._open[stream] = None
+
+    def on_lost(self, stream: Heartbeats, now_ms: float) -> None:
+        """Handle a connection that has ended without a goodbye, as at a program's exit."""
+        if stream in self._open:
+            del self._open[stream]
+            self._closed_ms[stream] = now_ms
+
+    def forget(self, stream: Heartbeats) -> None:
+        """Stop watching a stream that one side has closed on purpose."""
+        self._open.pop(stream, None)
+
+    def on_tick(self, now_ms: float, *, is_fit: bool) -> list[Heartbeats]:
+        """Return the streams of dead programs. Call this every `TICK_MS`; later is a stall."""
+        self._discount_stall(now_ms)
+        dead = []
+        for stream in [it for it in self._open if now_ms - it.heard_ms >= it.timeout_ms]:
+            if is_fit and not self._is_held(stream, now_ms - stream.heard_ms - stream.timeout_ms):
+                del self._open[stream]
+                dead.append(stream)
+        if self._is_mass_close():
+            self._mass_until_ms = now_ms + _MASS_WINDOW_MS
+        for stream in [
+            it for it, at_ms in self._closed_ms.items() if now_ms - at_ms >= RECONNECT_MS
+        ]:
+            del self._closed_ms[stream]
+            # In doubt, the lease is left to expire.
+            if is_fit and now_ms >= self._mass_until_ms and not self._is_held(stream, 0.0):
+                dead.append(stream)
+        return dead
+
+    def _discount_stall(self, now_ms: float) -> None:
+        stall_ms, self._tick_ms = now_ms - self._tick_ms - TICK_MS, now_ms
+        if stall_ms > TICK_MS:
+            for stream in self._open:
+                stream.heard_ms = min(stream.heard_ms + stall_ms, now_ms)
+            # These programs could not reach this node, and may not have tried another one yet.
+            self._mass_until_ms = max(self._mass_until_ms, now_ms + 2 * RECONNECT_MS)
+
+    def _is_mass_close(self) -> bool:
+        closed = len(self._closed_ms)
+        if closed < _MASS_CLOSES_MIN or self._mass_share >= 1.0:
+            return False
+        is_most = closed > self._mass_share * (closed + len(self._open))
+        return is_most or closed > _MASS_CLOSES_ALWAYS
+
+    def _is_held(self, stream: Heartbeats, overdue_ms: float) -> bool:
+        hold, timeout_ms = self._hold, stream.timeout_ms
+        return hold.postpones(overdue_ms, timeout_ms) or (
+            stream.origin is not None
+            and hold.silence.delays(stream, stream.origin, overdue_ms, timeout_ms)
+        )

@@ -1,0 +1,157 @@
+"""`openStream` on one simulated node: what it carries, and whom it refuses."""
+
+import asyncio
+import json
+
+import pytest
+from support.foreign import ADMIN, GUARDED
+from support.pollers import Poller, ask, until, with_polled_cluster
+from support.streamers import Socket, Streamer
+
+from ssgovern.sdk.client.operating.access import AccessAdministration
+from ssgovern.server.api.http.websocket import MESSAGE_BYTES_MAX
+
+
+def test_only_changes_are_sent_and_additions_at_once():
+    async def body(cluster):
+        admin, loop = cluster.admin, asyncio.get_running_loop()
+        web = Streamer("web", 1, "orders", "stock", items=("a.txt",), serves="web")
+        cluster.start(web)
+        await web.ready()
+        await asyncio.sleep(10)
+        answers = len(web.answers)
+        await asyncio.sleep(60)
+        assert len(web.answers) == answers, "at rest, there are only heartbeats"
+        assert len(await admin.get("web")) == 1
+        for port in range(1, 4):
+            await admin.register("orders", host="h", port=port)
+            began_s = loop.time()
+            await until(lambda port=port: len(web.ids("orders")) == port)
+            assert loop.time() - began_s < 0.1
+        [service] = web.answers[-1]["services"]
+        assert [instance["id"] for instance in service["instances"]] == ["h:3"]
+        assert [it["service"] for it in web.sent[-1]["changes"]["services"]] == ["orders"]
+        await admin.configuration.publish("a.txt", "new")
+        assert (await admin.configuration.wait_applied("a.txt", timeout=5)).subscribers == 1
+        assert web.items["a.txt"]["content"] == "new"
+
+    with_polled_cluster(body)
+
+
+def test_a_drain_waits_for_a_stream_also_after_it_has_closed():
+    async def drain(port):
+        path = f"services/default/orders/instances/h:{port}/drain"
+        _, answer = await ask(1, "POST", path, {"timeout_ms": 3_000})
+        return [caller["client_name"] for caller in answer["lacking"]]
+
+    async def body(cluster):
+        for port in range(1, 5):
+            await cluster.admin.register("orders", host="h", port=port)
+        web = Streamer("web", 1, "orders")
+        [running] = cluster.start(web)
+        await web.ready()
+        assert await drain(1) == []
+        web.is_stuck = True
+        assert await drain(2) == ["web"]
+        running.cancel()
+        assert await drain(3) == ["web"]
+
+    with_polled_cluster(body)
+
+
+def test_changes_to_an_unknown_state_are_not_applied():
+    async def body(cluster):
+        socket, web = await Socket(1).open(), Poller("web", 1, "orders")
+        added = {"id": web.id, "changes": {"services": [{"service": "stock"}]}}
+        assert (await socket.ask(poll=added | {"serial": 1}))[1]["resend"]
+        await socket.ask(poll={"id": web.id, "serial": 2, "state": web.state()})
+        assert (await socket.ask(poll=added | {"serial": 4}))[1]["resend"]
+        await socket.ask(poll=added | {"serial": 3})
+        await until(lambda: cluster.programs_at(1) == 1)
+        assert len((await cluster.admin.subscribers("stock")).subscribers) == 1
+        assert (await socket.ask(poll={"id": "another-one", "serial": 1}))[0] == 400
+
+    with_polled_cluster(body)
+
+
+def test_a_stream_has_the_rights_of_its_token():
+    """They apply to its polls and its other requests, and a revocation ends it."""
+
+    async def body(cluster):
+        admin, access = cluster.admin, AccessAdministration(cluster.admin)
+        await access.create_token(roles=["admin"])
+        assert (await Socket(1).open()).status == 401
+        own = ("default", "default/web", ["register"])
+        await access.set_role("web", [own, ("default", "default/orders", ["read"])])
+        created = await access.create_token(roles=["web"])
+        web = Streamer("web", 1, "orders", serves="web", token=created.token)
+        cluster.start(web)
+        await web.ready()
+        socket = await Socket(1, "timeout_ms=600000", web.authorization).open()
+        other = {"path": "services/default/orders/instances/a", "body": {"host": "h", "port": 1}}
+        assert (await socket.ask(method="PUT", **other))[0] == 403
+        assert (await socket.ask(path="../../access/users"))[0] == 404
+        await access.set_role("web", [own])
+        await admin.register("orders", host="hidden", port=1)
+        await asyncio.sleep(10)
+        assert "hidden" not in json.dumps(web.answers)
+        assert "'read'" in web.services["orders"]["problem"]
+        await access.revoke_token(created.token.split("_")[1])
+        assert "token" in await socket.closed()
+
+    with_polled_cluster(body, settings=GUARDED, token=ADMIN.text)
+
+
+def test_a_program_learns_that_its_lease_is_not_renewed():
+    """Knowing a lease's token does not replace the right `register`."""
+
+    async def body(cluster):
+        access = AccessAdministration(cluster.admin)
+        await access.create_token(roles=["admin"])
+        program = Streamer("web", 1, "orders", token=ADMIN.text)
+        await program.register("web")
+        program.authorization = f"Bearer {(await access.create_token(roles=['reader'])).token}"
+        cluster.start(program)
+        await asyncio.sleep(20)
+        assert [answer["lease_age_ms"] for answer in program.answers[-3:]] == [None] * 3
+        assert not await cluster.admin.get("web")
+
+    with_polled_cluster(body, settings=GUARDED, token=ADMIN.text)
+
+
+def test_another_sites_page_cannot_open_a_stream():
+    async def body(_cluster):
+        assert (await Socket(1, origin="https://elsewhere.example").open()).status == 403
+
+    with_polled_cluster(body)
+
+
+@pytest.mark.parametrize(
+    ("text", "reason"),
+    [("{", "JSON"), ('{"request": 1, "pol": {}}', "pol"), (" " * (MESSAGE_BYTES_MAX + 1), "limit")],
+    ids=["no JSON", "misspelt", "too long"],
+)
+def test_a_bad_message_ends_the_stream_with_its_reason(text, reason):
+    async def body(_cluster):
+        socket = await Socket(1).open()
+        socket.send_text(text)
+        assert reason in await socket.closed()
+
+    with_polled_cluster(body)
+
+
+def test_doctor_names_a_program_whose_proxy_drops_the_upgrade():
+    async def body(cluster):
+        async def advice():
+            asked = cluster.nodes[1].health.health(is_admin=True, age_s_max=0)
+            findings = (await cluster.in_node(1, asked)).findings
+            return [it.detail for it in findings if it.check == "polling-upgrade"]
+
+        path, key = "following/default/stream?name=web", {"sec-websocket-key": "a2V5"}
+        status, problem = await ask(1, "GET", path, **key)
+        assert (status, problem["fields"]["field"]) == (400, "upgrade")
+        assert await advice() == ["web"]
+        await asyncio.sleep(200)
+        assert not await advice()
+
+    with_polled_cluster(body)
