@@ -45,7 +45,13 @@
       <groupId>org.springframework.cloud</groupId>
       <artifactId>spring-cloud-starter-loadbalancer</artifactId>
     </dependency>
-    <!-- Shaded into the jar. It is optional, so that applications do not inherit it. -->
+    <!-- Shaded into the jar. They are optional, so that applications do not inherit them. -->
+    <dependency>
+      <groupId>org.java-websocket</groupId>
+      <artifactId>Java-WebSocket</artifactId>
+      <version>1.6.0</version>
+      <optional>true</optional>
+    </dependency>
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-core</artifactId>
@@ -326,6 +332,7 @@
           <artifactSet>
             <includes>
               <include>com.fasterxml.jackson.core:jackson-core</include>
+              <include>org.java-websocket:Java-WebSocket</include>
             </includes>
           </artifactSet>
           <relocations>
@@ -333,6 +340,10 @@
             <relocation>
               <pattern>com.fasterxml.jackson.core</pattern>
               <shadedPattern>io.ssgovern.shaded.jackson</shadedPattern>
+            </relocation>
+            <relocation>
+              <pattern>org.java_websocket</pattern>
+              <shadedPattern>io.ssgovern.shaded.websocket</shadedPattern>
             </relocation>
           </relocations>
           <filters>
@@ -343,6 +354,13 @@
                 <include>com/**</include>
                 <include>META-INF/*LICENSE*</include>
                 <include>META-INF/*NOTICE*</include>
+                <include>META-INF/maven/**</include>
+              </includes>
+            </filter>
+            <filter>
+              <artifact>org.java-websocket:Java-WebSocket</artifact>
+              <includes>
+                <include>org/**</include>
                 <include>META-INF/maven/**</include>
               </includes>
             </filter>

@@ -60,8 +60,14 @@ public final class SsGovernProperties {
   /** Labels, such as lane. */
   private final Map<String, String> metadata;
 
-  /** How long the instance outlives a process that has died. */
+  /** How long the instance outlives a process that has died with its node, or that must poll. */
   private final Duration ttl;
+
+  /**
+   * How long the process may be silent, as in a garbage collection, before its instance leaves.
+   * Defaults to 5 s, or to two thirds of a ttl that is over 15 s.
+   */
+  private final Duration heartbeatTimeout;
 
   /** How long a shutdown waits for callers to confirm. */
   private final Duration drainTimeout;
@@ -113,6 +119,7 @@ public final class SsGovernProperties {
       @DefaultValue("100") double weight,
       Map<String, String> metadata,
       @DefaultValue("15s") Duration ttl,
+      Duration heartbeatTimeout,
       @DefaultValue("15s") Duration drainTimeout,
       @DefaultValue("1s") Duration drainPause,
       Boolean trustLane,
@@ -137,7 +144,17 @@ public final class SsGovernProperties {
     this.weight = weight;
     // Boot 2.7.0 rejects an empty @DefaultValue on a map.
     this.metadata = metadata == null ? Collections.emptyMap() : metadata;
-    this.ttl = ttl;
+    if (heartbeatTimeout == null) {
+      this.ttl = ttl;
+      this.heartbeatTimeout =
+          Duration.ofMillis(ttl.toMillis() > 15_000 ? 2 * ttl.toMillis() / 3 : 5_000);
+    } else if (heartbeatTimeout.toMillis() < 2_000 || heartbeatTimeout.toMinutes() > 30) {
+      throw new IllegalArgumentException("ssgovern.heartbeat-timeout must be from 2s to 30m");
+    } else {
+      // A third of the lease may have passed when the silence begins.
+      this.ttl = Duration.ofMillis(Math.max(ttl.toMillis(), 3 * heartbeatTimeout.toMillis() / 2));
+      this.heartbeatTimeout = heartbeatTimeout;
+    }
     this.drainTimeout = drainTimeout;
     this.drainPause = drainPause;
     this.trustLane = trustLane;
@@ -207,6 +224,10 @@ public final class SsGovernProperties {
 
   public Duration ttl() {
     return ttl;
+  }
+
+  public Duration heartbeatTimeout() {
+    return heartbeatTimeout;
   }
 
   public Duration drainTimeout() {

@@ -128,6 +128,13 @@ public final class FakeNode implements AutoCloseable {
   private void answer(HttpExchange exchange) throws IOException {
     String path = exchange.getRequestURI().getPath();
     String route = path.substring(path.lastIndexOf('/') + 1);
+    if ("stream".equals(route)) {
+      // As behind a proxy that drops the header Upgrade.
+      exchange.getResponseHeaders().add("connection", "close");
+      exchange.sendResponseHeaders(400, -1);
+      exchange.close();
+      return;
+    }
     String request = exchange.getRequestMethod() + " " + route;
     String body = StreamUtils.copyToString(exchange.getRequestBody(), StandardCharsets.UTF_8);
     hostHeader = exchange.getRequestHeaders().getFirst("host");

@@ -16,6 +16,8 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Objects;
 import javax.net.ssl.HttpsURLConnection;
+import javax.net.ssl.SSLParameters;
+import javax.net.ssl.SSLSocket;
 import javax.net.ssl.SSLSocketFactory;
 
 /**
@@ -46,8 +48,7 @@ public final class Address {
   /** Returns a server's addresses in random order, and at least one. */
   static List<Address> of(URI server, Resolver resolver) {
     List<Address> found = new ArrayList<>();
-    ProxySelector proxies = ProxySelector.getDefault();
-    if (proxies == null || proxies.select(server).stream().allMatch(Proxy.NO_PROXY::equals)) {
+    if (!isProxied(server)) {
       try {
         InetAddress[] all = resolver.resolve(server.getHost());
         for (InetAddress each : all) {
@@ -79,6 +80,47 @@ public final class Address {
       secure.setSSLSocketFactory(sockets(tls == null ? secure.getSSLSocketFactory() : tls));
     }
     return request;
+  }
+
+  /** Returns a path below the server's own. */
+  String path(String path) {
+    return server.getRawPath() + path;
+  }
+
+  /** Whether the JVM sends its requests for this server through a forward proxy. */
+  boolean isProxied() {
+    return isProxied(server);
+  }
+
+  private static boolean isProxied(URI server) {
+    ProxySelector proxies = ProxySelector.getDefault();
+    return proxies != null && !proxies.select(server).stream().allMatch(Proxy.NO_PROXY::equals);
+  }
+
+  /** Returns a connection without a proxy. A server with TLS is verified as in {@link #open}. */
+  Socket connect(SSLSocketFactory tls, int timeoutMs) throws IOException {
+    URL url = server.toURL();
+    int port = url.getPort() < 0 ? url.getDefaultPort() : url.getPort();
+    Socket plain = new Socket(Proxy.NO_PROXY);
+    try {
+      InetAddress target = ip == null ? InetAddress.getByName(url.getHost()) : ip;
+      plain.connect(new InetSocketAddress(target, port), timeoutMs);
+      plain.setSoTimeout(timeoutMs);
+      if ("http".equals(url.getProtocol())) {
+        return plain;
+      }
+      SSLSocketFactory factory =
+          tls == null ? HttpsURLConnection.getDefaultSSLSocketFactory() : tls;
+      SSLSocket secure = (SSLSocket) factory.createSocket(plain, url.getHost(), port, true);
+      SSLParameters parameters = secure.getSSLParameters();
+      parameters.setEndpointIdentificationAlgorithm("HTTPS");
+      secure.setSSLParameters(parameters);
+      secure.startHandshake();
+      return secure;
+    } catch (IOException e) {
+      plain.close();
+      throw e;
+    }
   }
 
   private synchronized Sockets sockets(SSLSocketFactory tls) {

@@ -297,13 +297,16 @@ public final class Follower implements AutoCloseable {
               "fault",
               each.fault));
     }
-    String name =
-        (caller.name.isEmpty() ? "spring" : caller.name) + " (Spring, " + pid + "@" + host + ")";
-    Map<String, Object> body = Json.object("name", name, "host", host);
+    Map<String, Object> body = Json.object("name", name(), "host", host);
     body.put("labels", caller.labels);
     body.put("features", features.all());
     body.put("services", asked);
     return body;
+  }
+
+  /** Names this process to operators. */
+  String name() {
+    return (caller.name.isEmpty() ? "spring" : caller.name) + " (Spring, " + pid + "@" + host + ")";
   }
 
   void onAnswer(Json answer) {
@@ -371,6 +374,7 @@ public final class Follower implements AutoCloseable {
     if (!isCutOff) {
       poll.leave();
     }
+    poll.closeStream();
   }
 
   private static String hostName() {

@@ -25,6 +25,15 @@ public final class Lease {
   private volatile boolean isPolled;
   private volatile long renewedNs;
 
+  /** Whether a stream's node renews the lease, and would report a failure to do so. */
+  private volatile boolean isWatched;
+
+  /** Whether it has reported one. */
+  private volatile boolean isLate;
+
+  /** The instance's address, by which a stream's node tells machines apart. */
+  private volatile Map<String, Object> address = Json.object();
+
   Lease(Duration ttl, Runnable restartPoll) {
     ttlMs = ttl.toMillis();
     this.restartPoll = restartPoll;
@@ -45,9 +54,9 @@ public final class Lease {
     return isPolled;
   }
 
-  /** Adds the lease to the poll at once, or leaves it out from the next request on. */
+  /** Adds the lease to the poll, or removes it. */
   public synchronized void setHeld(boolean isNowHeld) {
-    boolean isNew = isNowHeld && !isHeld;
+    boolean isNew = isNowHeld != isHeld;
     isHeld = isNowHeld;
     if (isNew) {
       restartPoll.run();
@@ -57,6 +66,7 @@ public final class Lease {
   /** Notes a renewal or a registration at a time of {@link System#nanoTime}. */
   public synchronized void onRenewed(long timeNs) {
     renewedNs = !isHeld || timeNs - renewedNs > 0 ? timeNs : renewedNs;
+    isLate = false;
   }
 
   /**
@@ -64,6 +74,9 @@ public final class Lease {
    * that a third of the ttl later, so at rest the last known renewal is up to two thirds old.
    */
   public long dueInMs() {
+    if (isWatched && !isLate) {
+      return ttlMs / 3;
+    }
     long ageMsMax = isPolled ? 2 * ttlMs / 3 + Math.min(SLACK_MS_MAX, ttlMs / 6) : ttlMs / 3;
     return ageMsMax - TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - renewedNs);
   }
@@ -74,8 +87,27 @@ public final class Lease {
   }
 
   /** Returns the lease's part of the poll's state, or null. */
-  Map<String, Object> state(String service) {
-    return isHeld ? Json.object("service", service, "token", token) : null;
+  Map<String, Object> state(String service, boolean isForStream) {
+    Map<String, Object> state = Json.object("service", service, "token", token);
+    state.putAll(isForStream ? address : Json.object());
+    return isHeld ? state : null;
+  }
+
+  public void setAddress(String host, int port) {
+    address = Json.object("host", host, "port", port);
+  }
+
+  /** Called while a stream's poll with this lease is open. */
+  void watch() {
+    isWatched = true;
+  }
+
+  /** Called when that poll has ended without a response. The node was last heard at that time. */
+  void unwatch(long heardNs) {
+    if (isWatched && !isLate) {
+      onRenewed(heardNs - pollWait().toNanos());
+    }
+    isWatched = false;
   }
 
   /** Reads a response of {@code pollAll} that has just arrived. */
@@ -86,6 +118,12 @@ public final class Lease {
       wakeRegistrar.run();
     } else if (!answer.get("lease_age_ms").isNull()) {
       onRenewed(System.nanoTime() - (long) (answer.number("lease_age_ms") * 1e6));
+    }
+    boolean wasWatched = isWatched;
+    isWatched = false;
+    isLate = wasWatched && System.nanoTime() - renewedNs > 3 * pollWait().toNanos() / 2;
+    if (isLate) {
+      wakeRegistrar.run();
     }
   }
 

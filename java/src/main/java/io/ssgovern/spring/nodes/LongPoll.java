@@ -5,6 +5,7 @@ import io.ssgovern.spring.runtime.Daemons;
 import java.io.IOException;
 import java.time.Duration;
 import java.util.HashSet;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -81,6 +82,19 @@ public abstract class LongPoll {
       return response.get(REQUEST_S_MAX, TimeUnit.SECONDS);
     } catch (ExecutionException | TimeoutException e) {
       throw e.getCause() instanceof IOException ? (IOException) e.getCause() : new IOException(e);
+    }
+  }
+
+  /** Like {@link #ask}, but through a stream, whose node responds only once it has news. */
+  final Json ask(NodeStream stream, Map<String, Object> message)
+      throws IOException, InterruptedException {
+    CompletableFuture<Json> response = open;
+    // Sent even if it is superseded already, because the next poll builds on it.
+    stream.send(message, response);
+    try {
+      return Nodes.checked(response.get());
+    } catch (ExecutionException e) {
+      throw (IOException) e.getCause();
     }
   }
 

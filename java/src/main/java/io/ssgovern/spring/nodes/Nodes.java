@@ -10,6 +10,7 @@ import java.net.DatagramSocket;
 import java.net.HttpURLConnection;
 import java.net.InetAddress;
 import java.net.InetSocketAddress;
+import java.net.Socket;
 import java.net.URI;
 import java.nio.charset.StandardCharsets;
 import java.time.Duration;
@@ -17,6 +18,7 @@ import java.util.ArrayList;
 import java.util.Collections;
 import java.util.HashSet;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicReference;
@@ -68,6 +70,9 @@ public final class Nodes {
 
   /** Null before the first request. */
   private final AtomicReference<Address> current = new AtomicReference<>();
+
+  /** The latest stream, which may have ended. Null before the first. */
+  private volatile NodeStream stream;
 
   /** Without {@code tls}, a server with TLS is verified by the JDK's own authorities. */
   public Nodes(Servers servers, String namespace, Token token, SSLContext tls) {
@@ -160,11 +165,36 @@ public final class Nodes {
       throw new OverloadedException(node + ": " + e.getMessage());
     } catch (IOException | IllegalArgumentException e) {
       leave(node);
-      if (isTurnedAway(e, System.nanoTime() - startNs)) {
-        throw new OverloadedException(node + " is overloaded, and admits clients slowly");
-      }
-      throw new IOException(node + ": " + e + (answered.contains(node.server) ? "" : hint), e);
+      throw failureOf(node, e, startNs);
     }
+  }
+
+  /** Opens a stream, which from then on also carries the other requests for that node. */
+  NodeStream openStream(Address node, String path) throws IOException {
+    if (node.isProxied()) {
+      throw new NodeStream.RefusedException(0, "the JVM has a proxy for " + node.server);
+    }
+    long startNs = System.nanoTime();
+    String sent = token.current();
+    try {
+      Socket socket = node.connect(tls, (int) PATIENCE.toMillis());
+      stream = new NodeStream(node, socket, prefix + path, sent);
+    } catch (NodeStream.RefusedException e) {
+      throw e;
+    } catch (IOException | IllegalArgumentException e) {
+      throw failureOf(node, e, startNs);
+    }
+    token.onAccepted(sent);
+    answered.add(node.server);
+    return stream;
+  }
+
+  private IOException failureOf(Address node, Exception cause, long startNs) {
+    if (isTurnedAway(cause, System.nanoTime() - startNs)) {
+      return new OverloadedException(node + " is overloaded, and admits clients slowly");
+    }
+    String advice = answered.contains(node.server) ? "" : hint;
+    return new IOException(node + ": " + cause + advice, cause);
   }
 
   /**
@@ -285,6 +315,12 @@ public final class Nodes {
       Duration wait,
       String sent)
       throws IOException {
+    NodeStream open = stream;
+    if (open != null && open.node.equals(node) && open.accepts(sent) && !path.contains("?")) {
+      Map<String, Object> message = Json.object("method", method, "path", path, "body", body);
+      message.put("lease", lease == null ? "" : lease);
+      return checked(open.ask(message, wait.plus(PATIENCE)));
+    }
     HttpURLConnection request = withToken(node.open(prefix + path, tls), sent);
     request.setConnectTimeout((int) PATIENCE.toMillis());
     request.setReadTimeout((int) wait.plus(PATIENCE).toMillis());
@@ -315,6 +351,11 @@ public final class Nodes {
       }
       return checked(status, answer);
     }
+  }
+
+  /** Returns the body of a stream's response, or throws as for that of a request. */
+  static Json checked(Json response) throws IOException {
+    return checked((int) response.number("status"), response.get("body"));
   }
 
   private static Json checked(int status, Json answer) throws IOException {

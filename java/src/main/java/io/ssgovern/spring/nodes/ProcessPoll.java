@@ -16,7 +16,8 @@ import org.apache.commons.logging.Log;
 import org.apache.commons.logging.LogFactory;
 
 /**
- * The one open request of this process: {@code pollAll}, for its services, items and lease.
+ * The one open poll of this process, for its services, items and lease. It goes through the stream,
+ * or else is a request of {@code pollAll}.
  *
  * <p>Where the token has no right to that route, this sends {@code pollServices}, and the items
  * and the lease use their own routes.
@@ -31,6 +32,9 @@ final class ProcessPoll extends LongPoll {
   /** The mean time until a node that has rejected {@code pollAll} is asked again. */
   private static final long RETRY_NS = TimeUnit.SECONDS.toNanos(60);
 
+  /** After so many in a row, a node evidently ignores the state. */
+  private static final int RESENDS_MAX = 3;
+
   final Lease lease;
 
   /** When to leave the separate routes, while they are in use. */
@@ -43,6 +47,8 @@ final class ProcessPoll extends LongPoll {
   private final Nodes nodes;
   private final String path;
   private final String id;
+  private final Streams streams;
+  private final String streamQuery;
   private final AtomicLong serial = new AtomicLong();
 
   /** Null unless the application imports items that this poll can carry. */
@@ -61,6 +67,11 @@ final class ProcessPoll extends LongPoll {
     this.nodes = nodes;
     path = "following/" + Facts.quote(settings.group(), "");
     lease = new Lease(settings.ttl(), this::restart);
+    streams = new Streams(nodes);
+    streamQuery =
+        withWait("/stream", lease.pollWait())
+            + "&timeout_ms="
+            + settings.heartbeatTimeout().toMillis();
     String shared = imported == null ? null : imported.join(nodes, settings.group(), this::restart);
     id = shared == null ? UUID.randomUUID().toString() : shared;
     items = shared == null ? null : imported;
@@ -81,13 +92,15 @@ final class ProcessPoll extends LongPoll {
       return;
     }
     try {
-      pollAll(node);
+      boolean isIdle = serial.get() == 0 && currentState(false).isEmpty();
+      pollAll(node, isIdle ? null : streamTo(node));
     } catch (Nodes.RejectedException e) {
       if (e.status != 403) {
         throw e;
       }
       LOG.debug("using separate requests for services, items and the lease: " + e.getMessage());
       retryAtNs = System.nanoTime() + RETRY_NS / 2 + ThreadLocalRandom.current().nextLong(RETRY_NS);
+      streams.close();
       useOwnRoutes(true);
       lease.onNotPolled();
       repeat();
@@ -112,14 +125,43 @@ final class ProcessPoll extends LongPoll {
     }
   }
 
-  private void pollAll(Address node) throws IOException, InterruptedException {
+  private StreamPoll streamTo(Address node) throws IOException {
+    try {
+      return streams.to(node, path + streamQuery + "&name=" + Facts.quote(follower.name(), ""));
+    } catch (IOException e) {
+      nodes.leave(node);
+      throw e;
+    }
+  }
+
+  private Map<String, Object> currentState(boolean isForStream) throws IOException {
     Map<String, Object> state = Json.object("services", follower.state());
     state.put("items", items == null ? null : items.state());
-    state.put("lease", lease.state(follower.caller.name));
+    state.put("lease", lease.state(follower.caller.name, isForStream));
     state.values().removeIf(Objects::isNull);
+    return state;
+  }
+
+  private void pollAll(Address node, StreamPoll stream) throws IOException, InterruptedException {
+    Map<String, Object> state = currentState(stream != null);
     if (state.isEmpty() && serial.get() == 0) {
       idle();
     }
+    Json answer = stream == null ? askNode(node, state) : askStream(stream, state);
+    reporting = answer.text("reporting");
+    lastNode = (long) answer.number("node", 0);
+    if (answer.flag("move")) {
+      nodes.leave(node);
+    }
+    lease.onAnswer(answer);
+    if (items != null) {
+      items.onAnswer(answer);
+    }
+    follower.onAnswer(answer);
+  }
+
+  private Json askNode(Address node, Map<String, Object> state)
+      throws IOException, InterruptedException {
     boolean isAtRest = state.equals(delivered);
     delivered = null;
     Object body = isAtRest ? Json.object("id", id, "serial", serial.get()) : withNewSerial(state);
@@ -133,16 +175,68 @@ final class ProcessPoll extends LongPoll {
     }
     // After a lost lease, the node must get a state even if the next registration restores this.
     delivered = answer.flag("lease_lost") ? null : state;
-    reporting = answer.text("reporting");
-    lastNode = (long) answer.number("node", 0);
-    if (answer.flag("move")) {
-      nodes.leave(node);
+    streams.onPolled();
+    return answer;
+  }
+
+  private Json askStream(StreamPoll poll, Map<String, Object> state)
+      throws IOException, InterruptedException {
+    delivered = null;
+    Map<String, Object> message = Json.object("poll", nextPoll(poll, state));
+    message.put("reporting", poll.reporting);
+    Json answer = null;
+    try {
+      if (poll.hasAnswered && state.containsKey("lease")) {
+        lease.watch();
+      }
+      answer = ask(poll.stream, message);
+    } catch (IOException e) {
+      throw onStreamFailed(poll, e);
+    } finally {
+      if (answer == null || answer.flag("resend")) {
+        lease.unwatch(poll.stream.heardNs);
+      }
     }
-    lease.onAnswer(answer);
-    if (items != null) {
-      items.onAnswer(answer);
+    boolean hasProblem = !answer.get("items_problem").isNull();
+    poll.sent = hasProblem || answer.flag("resend") || answer.flag("lease_lost") ? null : state;
+    poll.resends = answer.flag("resend") ? poll.resends + 1 : 0;
+    if (poll.resends >= RESENDS_MAX) {
+      streams.close();
+      throw new IOException(poll.stream.node + " has ignored the state of this process");
+    } else if (poll.resends > 0) {
+      repeat();
     }
-    follower.onAnswer(answer);
+    poll.hasAnswered = true;
+    poll.reporting = hasProblem ? null : answer.text("reporting");
+    return answer;
+  }
+
+  private Object nextPoll(StreamPoll poll, Map<String, Object> state) {
+    Map<String, Object> changes = poll.changesTo(state);
+    poll.sent = state;
+    if (changes == null) {
+      return withNewSerial(state);
+    }
+    return changes.isEmpty()
+        ? Json.object("id", id, "serial", serial.get())
+        : Json.object("id", id, "serial", serial.incrementAndGet(), "changes", changes);
+  }
+
+  private IOException onStreamFailed(StreamPoll poll, IOException failure) {
+    streams.close();
+    if (failure instanceof Nodes.RejectedException) {
+      return failure;
+    }
+    Address node = poll.stream.node;
+    nodes.leave(node);
+    if (failure instanceof Nodes.OverloadedException) {
+      return new Nodes.OverloadedException(node + ": " + failure.getMessage());
+    } else if (poll.hasAnswered) {
+      // A load balancer may end any connection, and the instance has only a second to return.
+      LOG.debug("opening another stream: " + failure.getMessage());
+      repeat();
+    }
+    return new IOException(node + ": " + failure.getMessage(), failure);
   }
 
   private Object withNewSerial(Map<String, Object> state) {
@@ -173,6 +267,11 @@ final class ProcessPoll extends LongPoll {
   Json shareLimits(Map<String, Object> request) throws IOException {
     request.put("id", id);
     return nodes.sendOnce(path + "/limits", request);
+  }
+
+  /** After {@link #stop}, and after {@link #leave} if a node may answer. */
+  void closeStream() {
+    streams.stop();
   }
 
   /** After {@link #stop}, reports that to the node, so that no drain waits for this process. */

@@ -336,6 +336,7 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     }
     registeredId = instance.getInstanceId();
     follower.features.add("serves:" + instance.findHost() + ":" + instance.getPort());
+    lease.setAddress(instance.findHost(), instance.getPort());
     path = instances + Facts.quote(registeredId, "");
     // If the response is lost, the nodes may have either status.
     sentStatus = null;
