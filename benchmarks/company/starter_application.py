@@ -53,7 +53,7 @@ class Application:
         self.has_own_rules = asyncio.Event()
         self._fleet, self._program, self._service = fleet, program, program.service.name
         self._machine = f"pod-{program.number}"
-        self._name = f"{self._service} (Spring, 1@{self._machine})"
+        self.name = f"{self._service} (Spring, 1@{self._machine})"
         self._instances = f"services/default/{self._service}/instances/"
         self._path = f"{self._instances}{program.host}%3A{PORT}"
         self._features = sorted(_FEATURES)
@@ -102,12 +102,13 @@ class Application:
         aliases = [self._service, self._machine]
         return {**self._described(self._program.host), "aliases": aliases, "items": items, **report}
 
-    def lease_state(self) -> dict[str, object]:
+    def lease_state(self, *, is_for_stream: bool) -> dict[str, object]:
         """Return the lease as `pollAll` carries it."""
-        return {"service": self._service, "token": self.lease}
+        address = {"host": self._program.host, "port": PORT} if is_for_stream else {}
+        return {"service": self._service, "token": self.lease, **address}
 
     def _described(self, host: str) -> dict[str, object]:
-        return {"name": self._name, "host": host, "labels": {"version": "v1"}}
+        return {"name": self.name, "host": host, "labels": {"version": "v1"}}
 
     def apply_services(self, services: list[Any]) -> None:
         """Apply whole lists and deltas. Raises LoadError for a problem or a misplaced delta."""
@@ -173,16 +174,6 @@ class Application:
         self.is_registered = True
         self.on_renewed(time.monotonic())
         self._fleet.subscribed.add(self._program.number)
-
-    async def check_drain(self, nodes: NodeRequests) -> None:
-        """Drain an instance that does not exist, as the starter does to check its right."""
-        path = f"{self._instances}check-of-the-right-to-drain/drain"
-        try:
-            while await nodes.send("POST", path, {}, lease=self.lease) is None:
-                await nodes.pause()
-        except RejectedError as error:
-            if error.status != 404:
-                raise
 
     async def renew(self, nodes: NodeRequests) -> bool:
         """Renew the lease by its own route; return whether a node has answered."""

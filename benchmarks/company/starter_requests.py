@@ -10,11 +10,13 @@ import json
 import random
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from typing import Any
 
 from benchmarks.company.fleet import FAILURES, Fleet
 from benchmarks.company.http_clients import HttpExchange
 from benchmarks.company.plan import CompanyProgram
+from benchmarks.company.starter_stream import NodeStream
 from benchmarks.harness.contender import HOST
 from benchmarks.harness.load import LoadError
 from ssgovern.transport.tls import TlsError
@@ -23,7 +25,7 @@ PATIENCE_S = 3.0
 _KEPT_S = 5.0
 _RETRY_S, _OVERLOADED_RETRY_FACTOR = 0.5, 6
 _TURNED_AWAY_AFTER_S = 1.5
-_UNAVAILABLE = 503
+_SWITCHING, _UNAVAILABLE = 101, 503
 _RETRIED = (408, 421)
 _encode = json.JSONEncoder(separators=(",", ":")).encode
 
@@ -94,9 +96,13 @@ class NodeRequests:
         """The index of the node that gets the next request."""
         self.was_refused = False
         """Whether a node has been full or overloaded in the last round of attempts."""
-        self._fleet, self._pool = fleet, pool
+        self.streams: dict[int, NodeStream] = {}
+        """The latest stream, by its node. It may have ended."""
+        self.needs_poll = False
+        """Whether an upgrade has failed, and no poll has been answered since."""
+        self._fleet, self._program, self._pool = fleet, program, pool
         self._prefix = f"/api/v1/namespaces/{program.service.namespace}/"
-        token = fleet.installation.team_tokens[program.service.team]
+        self._token = token = fleet.installation.team_tokens[program.service.team]
         self._headers = (
             f"authorization: Bearer {token}\r\naccept: application/json\r\n"
             f"content-type: application/json\r\nUser-Agent: Java/17\r\nHost: {HOST}\r\n"
@@ -136,10 +142,64 @@ class NodeRequests:
         if others := [each for each in range(self._count) if each not in nodes]:
             self.current = random.choice(others)
 
+    async def open_stream(self, node: int, path: str) -> bool:
+        """Close the present stream, and open another. Return whether to go on with this node."""
+        self.close_stream()
+        began_s, stream = time.monotonic(), None
+        try:
+            await self._fleet.until_turn()
+            async with asyncio.timeout(PATIENCE_S):
+                stream = await self._fleet.dial(
+                    self._program, self._fleet.port("http", node), NodeStream
+                )
+            async with asyncio.timeout(PATIENCE_S):
+                status = await stream.upgrade(f"ws://{HOST}{self._prefix}{path}", self._token)
+        except FAILURES as error:
+            if stream is not None:
+                stream.transport.abort()
+            self._on_failure(error, began_s)
+            self.needs_poll = not isinstance(error, ConnectionRefusedError)
+            return False
+        self.needs_poll = status != _SWITCHING
+        if self.needs_poll:
+            stream.transport.close()
+        else:
+            self.streams = {node: stream}
+        return True
+
+    def close_stream(self) -> None:
+        """End the present stream, if there is one."""
+        for stream in self.streams.values():
+            stream.close()
+        self.streams = {}
+
+    def body_of(self, response: Any) -> Any:
+        """Return the body of a stream's response, or None for a failure. Raises RejectedError."""
+        status = response["status"] if response else _UNAVAILABLE
+        if status >= 500 or status in _RETRIED:
+            self.was_refused |= "overloaded" in str(response)
+            self._fleet.count_failure("requests", LoadError(f"{response!s:.200}"))
+            return None
+        if status >= 300:
+            raise RejectedError(status, str(response).encode())
+        return response["body"] or {}
+
+    def _on_failure(self, error: Exception, began_s: float) -> None:
+        is_turned_away = time.monotonic() - began_s >= _TURNED_AWAY_AFTER_S
+        self.was_refused |= isinstance(error, TlsError) and is_turned_away
+        self._fleet.count_failure("requests", error)
+
     async def send_to(
         self, node: int, method: str, path: str, body: object, *, lease: str = "", wait_s: float
     ) -> Any:
         """Return the JSON of one node's answer, or None if it failed. Raises RejectedError."""
+        if (stream := self.streams.get(node)) and stream.is_open and "?" not in path:
+            response = None
+            with suppress(TimeoutError):
+                async with asyncio.timeout(wait_s + PATIENCE_S):
+                    message = {"method": method, "path": path, "body": body, "lease": lease}
+                    response = await stream.send(message)
+            return self.body_of(response)
         content = b"" if body is None else _encode(body).encode()
         head = f"{method} {self._prefix}{path} HTTP/1.1\r\n{self._headers}"
         if lease:
@@ -156,9 +216,7 @@ class NodeRequests:
             if status >= 500 or status in _RETRIED:
                 raise LoadError(f"status {status}: {answer[:200]!r}")
         except FAILURES as error:
-            is_turned_away = time.monotonic() - began_s >= _TURNED_AWAY_AFTER_S
-            self.was_refused |= isinstance(error, TlsError) and is_turned_away
-            self._fleet.count_failure("requests", error)
+            self._on_failure(error, began_s)
             return None
         if status >= 300:
             raise RejectedError(status, answer)

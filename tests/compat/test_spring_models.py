@@ -1,11 +1,10 @@
-"""The reference company's models of the starter send what the real starters send."""
+"""The reference company's model of the starter sends what the real starter sends."""
 
 from __future__ import annotations
 
 import asyncio
 import os
 import re
-from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
@@ -21,7 +20,7 @@ from support.ports import free_port
 from benchmarks.company.events import CLIENTS
 from benchmarks.company.fleet import Fleet
 from benchmarks.company.plan import Company, CompanyProgram, CompanyService
-from benchmarks.company.real_starters import JARS
+from benchmarks.company.real_starters import JAR
 from benchmarks.company.servers import Installation, ServerProcess, our_collector, our_nodes
 from benchmarks.harness.contender import HOST, Place
 
@@ -29,12 +28,12 @@ pytestmark = [needs_spring, pytest.mark.timeout(900)]
 
 _CALLEE = CompanyService(10)
 _PROGRAM = CompanyProgram(0, CompanyService(0), (_CALLEE,))
-_POLLS = "all", "default"
+_AT_REST_PINGS = 30
 
 
 def _route(exchange: Exchange) -> str:
-    """Return a request's method and URL, without the instance's address."""
-    return f"{exchange.method} {re.sub(r'[0-9.]+%3A[0-9]+', 'ADDRESS', exchange.url)}"
+    """Return a request's method and URL, without the instance's address and name."""
+    return f"{exchange.method} {re.sub(r'[0-9.]+%3A[0-9]+|(?<=&name=).*', '…', exchange.url)}"
 
 
 def _fields(value: object, path: str) -> Iterator[str]:
@@ -59,24 +58,18 @@ def _sent(exchanges: list[Exchange]) -> set[str]:
     }
 
 
-def _at_rest(balancer: RecordingBalancer) -> list[Exchange]:
-    """Return the requests of the last six polls of services, which take 30 s."""
-    exchanges = [*balancer.exchanges]
-    polls = [at for at, each in enumerate(exchanges) if each.route in _POLLS]
-    return exchanges[polls[-7] : polls[-1]]
-
-
-def _polls(balancer: RecordingBalancer) -> int:
-    return sum(len(balancer.of(each)) for each in _POLLS)
-
-
 async def _until(is_done: Callable[[], bool]) -> None:
     async with asyncio.timeout(START_S):
         while not is_done():
             await asyncio.sleep(0.2)
 
 
-def _real_starter(port: str, installation: Installation, balancer: RecordingBalancer) -> Program:
+async def _rest(balancer: RecordingBalancer) -> None:
+    wanted = balancer.pings + _AT_REST_PINGS
+    await _until(lambda: balancer.pings >= wanted)
+
+
+def _real_starter(installation: Installation, balancer: RecordingBalancer) -> Program:
     settings = {
         "server.port": (own_port := free_port()),
         "spring.application.name": _PROGRAM.service.name,
@@ -86,14 +79,14 @@ def _real_starter(port: str, installation: Installation, balancer: RecordingBala
         "ssgovern.token": installation.team_tokens[_PROGRAM.service.team],
     }
     command = ["java", "-XX:TieredStopAtLevel=1", f"-Duser.home={installation.directory}"]
-    command += ["-jar", str(INSTALLED / JARS[port]), *(f"--{k}={v}" for k, v in settings.items())]
+    command += ["-jar", str(INSTALLED / JAR), *(f"--{k}={v}" for k, v in settings.items())]
     return Program(
         command, own_port, installation.directory / "jvm.log", {"PATH": os.environ["PATH"]}
     )
 
 
-async def _record(port: str, place: Place, web_port: int) -> list[RecordingBalancer]:
-    """Run a real application and a modelled one until both have been at rest for a while."""
+async def _record(place: Place, web_port: int) -> list[tuple[list[Exchange], int]]:
+    """Return the exchanges of a real application and a modelled one, and their pings at rest."""
     async with (
         our_nodes(place, 1, ["--telemetry-start=never"]) as installation,
         our_collector(installation, place),
@@ -106,17 +99,21 @@ async def _record(port: str, place: Place, web_port: int) -> list[RecordingBalan
         await registry.register(_CALLEE.name, host=HOST, port=web_port)
         node = installation.servers[0].ports["http"]
         with recording(node) as real, recording(node) as modelled:
-            jvm = _real_starter(port, installation, real)
+            jvm = _real_starter(installation, real)
             proxy = ServerProcess([], place, {"http": modelled.server_address[1]})
             fleet = Fleet(replace(installation, servers=[proxy]))
             fleet.sizes[_CALLEE.name] = 1
-            model = asyncio.create_task(CLIENTS[port](fleet, _PROGRAM))
+            model = asyncio.create_task(CLIENTS["starter"](fleet, _PROGRAM))
             try:
                 await asyncio.to_thread(jvm.registered)
                 async with httpx.AsyncClient(trust_env=False, timeout=START_S) as web:
                     (await web.get(f"http://{HOST}:{jvm.port}/")).raise_for_status()
-                polled = [(each, _polls(each)) for each in (real, modelled)]
-                await _until(lambda: all(_polls(each) >= before + 13 for each, before in polled))
+                await registry.configuration.publish(_PROGRAM.items[0], "cart.title: basket")
+                await _rest(real)
+                before = [(len(it.exchanges), it.pings) for it in (real, modelled)]
+                await _rest(real)
+                after = [(len(it.exchanges), it.pings) for it in (real, modelled)]
+                assert [count for count, _ in after] == [count for count, _ in before], "only pings"
                 assert (fleet.unserved, fleet.failures, fleet.losses) == (set(), {}, {})
             finally:
                 jvm.process.kill()
@@ -124,25 +121,17 @@ async def _record(port: str, place: Place, web_port: int) -> list[RecordingBalan
                 model.cancel()
                 with suppress(asyncio.CancelledError):
                     await model
-    return [real, modelled]
+    return [
+        (balancer.exchanges, end[1] - start[1])
+        for balancer, start, end in zip((real, modelled), before, after, strict=True)
+    ]
 
 
-@pytest.mark.parametrize("port", JARS)
-def test_a_model_sends_the_requests_of_its_starter(
-    port: str, tmp_path: Path, web_port: int, measured: list[str]
-) -> None:
-    """Both use the same routes and fields, at their start and at rest, and in the same rhythm."""
+def test_the_model_sends_the_requests_of_the_starter(tmp_path: Path, web_port: int) -> None:
+    """Both use the same routes and fields, and at rest only heartbeats in the same rhythm."""
     cores = sorted(os.sched_getaffinity(0))
-    real, modelled = asyncio.run(_record(port, Place(tmp_path, cores, cores), web_port))
-    assert _sent(modelled.exchanges) == _sent(real.exchanges)
-    assert _sent(_at_rest(modelled)) == _sent(_at_rest(real))
-    ours, theirs = (Counter(map(_route, _at_rest(each))) for each in (modelled, real))
-    # Where a period begins decides whether it has one more request of a kind.
-    assert all(abs(ours[route] - count) <= 1 for route, count in theirs.items()), (ours, theirs)
-    assert port != "starter" or len(theirs) == 1, "at rest, it only polls"
-    for name, each in ("real", real), ("modelled", modelled):
-        rest = _at_rest(each)
-        measured.append(
-            f"{port}, {name}: {len(rest)} requests on {len({e.connection for e in rest})} "
-            "connections at rest"
-        )
+    (real, real_pings), (modelled, pings) = asyncio.run(
+        _record(Place(tmp_path, cores, cores), web_port)
+    )
+    assert _sent(modelled) == _sent(real)
+    assert abs(pings - real_pings) <= 2

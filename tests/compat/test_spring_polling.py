@@ -1,4 +1,4 @@
-"""The starter's one poll in real applications: at rest, at full and old nodes, and in moves."""
+"""The starter's poll, behind a proxy that prevents a stream: at rest, at full nodes, in moves."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def spring() -> Iterator[SpringSite]:
 
 @pytest.fixture
 def balancer(spring: SpringSite) -> Iterator[RecordingBalancer]:
-    with recording(spring.http_port) as found:
+    with recording(spring.http_port, passes_upgrade=False) as found:
         yield found
 
 
@@ -120,7 +120,7 @@ def test_at_rest_there_is_one_connection_and_one_request(
     until_at_rest(balancer)
     before = len(balancer.exchanges)
     until_more(balancer, "all", 4)
-    rest = balancer.exchanges[before:]
+    rest = [exchange for exchange in balancer.exchanges[before:] if exchange.route != "stream"]
     assert {(each.route, each.connection, *(each.request or ())) for each in rest} == {
         ("all", rest[0].connection, "id", "serial")
     }
@@ -128,7 +128,11 @@ def test_at_rest_there_is_one_connection_and_one_request(
     assert len(spring.instances("cart")) == 1
     assert "1 program has it" in publish(spring, "trolley")
     assert [each.request["id"] for each in balancer.of("items")] == [rest[0].request["id"]]
-    assert "WARN" not in "".join(e for e in program.stop().splitlines() if ".nodes." in e)
+    assert "cart (Spring, " in spring.site.run("doctor").partition("drops the header Upgrade")[2]
+    [warning] = [
+        line for line in program.stop().splitlines() if ".nodes." in line and "WARN" in line
+    ]
+    assert "pass the header Upgrade on" in warning
     assert balancer.of("all")[-1].request["state"].keys() == {"last_node"}
 
 
@@ -210,7 +214,10 @@ def three_nodes(spring: SpringSite, root: Path) -> Iterator[tuple[Cluster, dict[
 
 def test_an_application_moves_to_a_returned_node(spring: SpringSite, tmp_path: Path) -> None:
     """Behind a balancer with one address. It stays registered, and publishers count it once."""
-    with three_nodes(spring, tmp_path) as (cluster, ports), recording(ports[1]) as balancer:
+    with (
+        three_nodes(spring, tmp_path) as (cluster, ports),
+        recording(ports[1], passes_upgrade=False) as balancer,
+    ):
         publish(spring, "basket", "")
         cluster.nodes[3].kill()
         program = cart(spring, balancer.address, _IMPORT).registered()

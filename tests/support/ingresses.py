@@ -25,7 +25,7 @@ INGRESSES = {
 }
 """The settings beyond the address. With the last, a request is the same as a direct one."""
 
-_NGINX = """daemon off; master_process off; pid pid; events {{}}
+_NGINX = """user root; daemon off; master_process off; pid pid; events {{}}
 http {{
   access_log off; client_body_temp_path .; proxy_temp_path .;
   fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
@@ -46,14 +46,14 @@ listen shop
 
 
 @contextmanager
-def ingress(name: str, target_port: int, folder: Path) -> Iterator[int]:
-    """Run one of `INGRESSES`, and yield its port."""
+def ingress(name: str, target_port: int, folder: Path, settings: str = "") -> Iterator[int]:
+    """Run one of `INGRESSES`, with further settings, and yield its port."""
     program, port = name.split()[0], free_port()
     if not (path := shutil.which(program) or shutil.which(program, path="/usr/sbin")):
         pytest.skip(f"{program} is not installed")
     template = _NGINX if program == "nginx" else _HAPROXY
     (file := folder / f"{port}.conf").write_text(
-        template.format(port, target_port, INGRESSES[name])
+        template.format(port, target_port, INGRESSES[name] + settings)
     )
     options = ["-e", "stderr", "-p", folder, "-c"] if program == "nginx" else ["-f"]
 

@@ -1,4 +1,4 @@
-"""A TCP load balancer that also records the plain HTTP exchanges that pass through it."""
+"""A load balancer that records the plain HTTP exchanges, and a stream's, that pass through it."""
 
 from __future__ import annotations
 
@@ -13,6 +13,9 @@ from io import BufferedIOBase
 from itertools import count
 from socketserver import StreamRequestHandler, ThreadingTCPServer
 from typing import Any
+
+from websockets.frames import Opcode
+from websockets.protocol import Protocol, Side
 
 
 @dataclass
@@ -48,7 +51,7 @@ def _read_message(source: BufferedIOBase) -> tuple[bytes, bytes]:
 class RecordingBalancer(ThreadingTCPServer):
     """Gives each new connection to the first of `targets` that accepts it."""
 
-    def __init__(self, targets: Iterable[int]) -> None:
+    def __init__(self, targets: Iterable[int], *, passes_upgrade: bool) -> None:
         super().__init__(("127.0.0.1", 0), _Forwarder)
         self.address = f"127.0.0.1:{self.server_address[1]}"
         self.targets = list(targets)
@@ -56,6 +59,8 @@ class RecordingBalancer(ThreadingTCPServer):
         self.connections: dict[int, tuple[socket.socket, socket.socket]] = {}
         """The sockets to the client and to the node of each open connection, by its number."""
         self.numbers = count(1)
+        self.passes_upgrade = passes_upgrade
+        self.pings = 0
 
     def of(self, route: str) -> list[Exchange]:
         """Return the exchanges whose path ends with `route`."""
@@ -85,6 +90,8 @@ class _Forwarder(StreamRequestHandler):
     ) -> None:
         head, body = _read_message(self.rfile)
         method, url = head.decode().split()[:2]
+        if not self.server.passes_upgrade:
+            head = re.sub(rb"(?im)^upgrade:.*\n", b"", head)
         exchange = Exchange(number, target, method, url, json.loads(body or "null"))
         self.server.exchanges.append(exchange)
         node.sendall(head + body)
@@ -92,11 +99,47 @@ class _Forwarder(StreamRequestHandler):
         exchange.response = json.loads(body or "null")
         exchange.status = int(head.split()[1])
         self.wfile.write(head + body)
+        if exchange.status == 101:
+            self._forward_stream(number, target, node, responses)
+            raise EOFError
+
+    def _forward_stream(self, number, target, node, responses):
+        """Record each message as an exchange. A poll has the route `all`."""
+        open_requests = {}
+
+        def on_request(message):
+            url = "all" if "poll" in message else message["path"]
+            exchange = Exchange(number, target, "MESSAGE", url, message)
+            open_requests[message["request"]] = exchange
+            self.server.exchanges.append(exchange)
+
+        def on_response(message):
+            exchange = open_requests.pop(message["request"])
+            exchange.status, exchange.response = message["status"], message["body"]
+
+        pump = responses, self.connection, Side.CLIENT, on_response
+        back = threading.Thread(target=self._pump, args=pump)
+        back.start()
+        self._pump(self.rfile, node, Side.SERVER, on_request)
+        back.join()
+
+    def _pump(self, source, sink, side, on_message):
+        frames = Protocol(side, max_size=None)
+        with suppress(OSError):
+            while received := source.read1():
+                frames.receive_data(received)
+                for frame in frames.events_received():
+                    self.server.pings += frame.opcode is Opcode.PING
+                    if frame.opcode is Opcode.TEXT:
+                        on_message(json.loads(bytes(frame.data)))
+                sink.sendall(received)
+        with suppress(OSError):
+            sink.shutdown(socket.SHUT_RDWR)
 
 
 @contextmanager
-def recording(*targets: int) -> Iterator[RecordingBalancer]:
-    with RecordingBalancer(targets) as balancer:
+def recording(*targets: int, passes_upgrade: bool = True) -> Iterator[RecordingBalancer]:
+    with RecordingBalancer(targets, passes_upgrade=passes_upgrade) as balancer:
         thread = threading.Thread(target=balancer.serve_forever)
         thread.start()
         try:
