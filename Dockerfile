@@ -1,5 +1,5 @@
 # An image of the node and the command: docker build -t ss-govern . ; docs/en/operate/containers.md
-ARG PYTHON=3.13
+ARG PYTHON=3.15
 
 FROM python:${PYTHON}-slim AS libraries
 WORKDIR /src

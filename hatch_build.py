@@ -69,8 +69,8 @@ class BuiltFiles(BuildHookInterface):
         platform = platform or sysconfig.get_platform().replace("-", "_").replace(".", "_")
         build_data["force_include"][str(binary)] = f"ssgovern/compiled/{binary.name}"
         build_data["pure_python"] = False
-        # The module uses the stable ABI, so the wheel serves Python 3.11 and all later versions.
-        build_data["tag"] = f"cp311-abi3-{platform}"
+        # The module uses the stable ABI, so the wheel serves Python 3.15 and all later versions.
+        build_data["tag"] = f"cp315-abi3-{platform}"
 
     def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
         self._scratch.cleanup()

@@ -73,7 +73,7 @@ def main() -> int:
     try:
         os.sched_setaffinity(0, load_cores)
         results = uvloop.run(_run(cases, bench, plain=arguments.plain))
-    except (KeyboardInterrupt, asyncio.CancelledError):
+    except KeyboardInterrupt, asyncio.CancelledError:
         say("stopped; the servers are stopped too")
         return 130
     finally:

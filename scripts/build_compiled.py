@@ -23,7 +23,7 @@ IN_PLACE: Path = PACKAGE / _SOURCES["BINARY_NAME"]
 is_pure_wanted = _SOURCES["is_pure_wanted"]
 source_digest = _SOURCES["source_digest"]
 
-FLAGS = ("-std=c11", "-O2", "-fstack-protector-strong")
+FLAGS = ("-std=c23", "-O2", "-fstack-protector-strong")
 WARNINGS = ("-Wall", "-Wextra", "-Wconversion", "-Wshadow", "-Wvla", "-Wno-unused-parameter")
 
 

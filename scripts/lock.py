@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 ROOT = Path(__file__).resolve().parent.parent
 FOLDER = ROOT / "requirements"
 
-PYTHONS = ("3.11", "3.12", "3.13", "3.14")
+PYTHONS = ("3.15",)
 SYSTEMS = (("linux", "Linux"), ("darwin", "Darwin"))
 MACHINES = ("x86_64", "aarch64", "arm64")
 
@@ -180,7 +180,7 @@ def files_of(names: list[str]) -> Iterator[tuple[str, list[File]]]:
                             version = utils.parse_wheel_filename(link.filename)[1]
                         else:
                             version = utils.parse_sdist_filename(link.filename)[1]
-                    except (utils.InvalidWheelFilename, utils.InvalidSdistFilename):
+                    except utils.InvalidWheelFilename, utils.InvalidSdistFilename:
                         continue  # A legacy format, such as an egg.
                     if link.hash_name == "sha256":
                         files.append(File(str(version), link.hash, link.yanked_reason))

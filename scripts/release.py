@@ -174,8 +174,6 @@ def main() -> None:
     )
     with tempfile.TemporaryDirectory() as scratch:
         with tarfile.open(dist / f"{name}.tar.gz") as package:
-            # Python 3.12 warns without a filter, and filters came only with 3.11.4.
-            package.extraction_filter = getattr(tarfile, "data_filter", None)
             package.extractall(scratch)
         compiled = {
             each: build_compiled_wheel(Path(scratch, name), each, dist) for each in ARCHITECTURES

@@ -9,7 +9,7 @@ cd "$(dirname "$0")/.."
 
 kind=${1:?run, dev or oldest}
 venv=.venv
-oldest_minor=11
+oldest_minor=15
 unlocked=${UNLOCKED:-}
 stamp="$(cat pyproject.toml requirements/*.txt | cksum)${unlocked:+ unlocked} $PWD"
 
@@ -40,15 +40,14 @@ fastest() {
 }
 
 find_python() {
-    for name in ${PYTHON:-} python3.14 python3.13 python3.12 python3.11 python3 python; do
+    for name in ${PYTHON:-} python3.15 python3 python; do
         if command -v "$name" >/dev/null 2>&1 && is_supported "$name"; then
             if [ "$name" = "${PYTHON:-}" ]; then echo "$name"; else fastest "$name"; fi
             return
         fi
     done
     echo "ss-govern needs Python 3.$oldest_minor or newer, and none was found on the PATH." >&2
-    echo "Install one (Debian, Ubuntu: apt-get install python3 python3-venv; macOS: brew install" >&2
-    echo "python; others: https://www.python.org/downloads/), or name it: make run PYTHON=/path" >&2
+    echo "Install one (see https://www.python.org/downloads/), or name it: make run PYTHON=/path" >&2
     exit 1
 }
 
@@ -107,7 +106,6 @@ install_locked() {
         echo "To install without the lock: add UNLOCKED=1 to the command." >&2
         exit 1
     fi
-    # Upgrade pip first: the one bundled with an older Python is much slower.
     install --require-hashes -r requirements/pip.txt
     install --require-hashes "$@"
     # Use the hash-checked build backend; an isolated build would download an unchecked one.
@@ -115,12 +113,6 @@ install_locked() {
 }
 
 install_unlocked() {
-    # --group came with pip 25.1.
-    if ! "$venv/bin/python" -c 'import pip, sys
-sys.exit([int(n) for n in pip.__version__.split(".")[:2]] < [25, 1])'; then
-        report "upgrading pip for dependency groups"
-        install --upgrade 'pip>=25.1'
-    fi
     install -e '.[telemetry]' "$@"
 }
 

@@ -22,7 +22,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
-      image: python:3.12-slim-bookworm
+      image: python:3.15-slim-trixie
       options: --init
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends git make
@@ -40,7 +40,6 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        python: ["3.11", "3.12", "3.13", "3.14"]
         target:
           - test
           - test-e2e
@@ -50,24 +49,22 @@ jobs:
           - test-sim
           - test-compiled
           - oldest
-        include:
-          - {python: "3.11", target: test-java}
-          - {python: "3.11", target: test-site}
+          - test-java
+          - test-site
     container:
-      image: python:${{ matrix.python }}-bookworm
+      image: python:3.15-trixie
       options: --init --privileged --volume /dev:/dev
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - run: git config --global --add safe.directory "$PWD"
+      - uses: ./.github/actions/toolchains
       - run: .ci/run ${{ matrix.target }}
-        env:
-          PYTHON: /usr/local/bin/python${{ matrix.python }}
       - if: always()
         uses: actions/upload-artifact@v4
         with:
-          name: reports-${{ matrix.target }}-${{ matrix.python }}
+          name: reports-${{ matrix.target }}
           path: .reports
           include-hidden-files: true
           if-no-files-found: ignore
@@ -88,7 +85,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-trixie
       options: --init --privileged
     steps:
       - uses: actions/checkout@v4
@@ -99,12 +96,9 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
-      - uses: actions/setup-node@v4
-        with:
-          node-version: 20
-      - uses: mamba-org/setup-micromamba@v2
+      - uses: ./.github/actions/toolchains
       - name: Fetch the real Nacos servers, or warn that their tests are skipped
         run: .ci/fetch-nacos
         env:

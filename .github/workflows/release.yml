@@ -32,7 +32,7 @@ jobs:
     needs: version
     runs-on: ubuntu-24.04
     timeout-minutes: 30
-    container: python:3.11-bookworm
+    container: python:3.15-trixie
     steps:
       - uses: actions/checkout@v4
         with:
@@ -40,10 +40,10 @@ jobs:
       - run: git config --global --add safe.directory "$PWD"
       - run: >-
           apt-get update && apt-get install -y --no-install-recommends
-          default-jdk-headless gcc-aarch64-linux-gnu libc6-dev-arm64-cross maven npm
+          gcc-aarch64-linux-gnu libc6-dev-arm64-cross
+      - uses: ./.github/actions/toolchains
       - run: make release
         env:
-          PYTHON: /usr/local/bin/python3.11
           SOURCE_URL: ${{ github.server_url }}/${{ github.repository }}
       - name: Check that no file was left out for lack of a compiler
         run: ls dist/*-any.whl dist/*_x86_64.whl dist/*_aarch64.whl dist/*.jar

@@ -219,7 +219,7 @@ class Agents:
 class _HttpExporter(asyncio.Protocol):
     """One connection of an agent. It is in `idle` whenever it can send."""
 
-    def __init__(self, load: "AgentLoad", number: int, idle: list["_HttpExporter"]) -> None:
+    def __init__(self, load: AgentLoad, number: int, idle: list[_HttpExporter]) -> None:
         self._load, self._number, self._idle, self._input = load, number, idle, b""
         self.transport: asyncio.Transport
 

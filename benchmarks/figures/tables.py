@@ -42,7 +42,7 @@ class StoredRun(TypedDict):
     versions: list[str]
     steps: dict[str, dict[str, Figures]]
     """For each step, its figures by their title."""
-    others: NotRequired[list["StoredRun"]]
+    others: NotRequired[list[StoredRun]]
     """The runs of the steps that this run lacks."""
 
 

@@ -41,7 +41,7 @@ class Place:
     server_cores: Sequence[int]
     load_cores: Sequence[int]
 
-    def member(self, number: int) -> "Place":
+    def member(self, number: int) -> Place:
         """Return the place of one cluster member."""
         return Place(self.directory / str(number), self.server_cores, self.load_cores)
 
@@ -122,7 +122,7 @@ def on_cores(cores: Sequence[int]) -> Iterator[None]:
 @contextlib.asynccontextmanager
 async def running(
     argv: Sequence[str], place: Place, *, files: Mapping[str, str] | None = None
-) -> AsyncIterator["Process"]:
+) -> AsyncIterator[Process]:
     """Run a command on the server's cores in a directory that holds just `files`.
 
     On exit, terminates the process (killing it after a timeout) and removes the directory.
@@ -151,7 +151,7 @@ async def running(
 class Process:
     """A started command and its log."""
 
-    def __init__(self, process: "subprocess.Popen[bytes]", log: Path) -> None:
+    def __init__(self, process: subprocess.Popen[bytes], log: Path) -> None:
         self._process = process
         self._log = log
         self.pid = process.pid
@@ -190,7 +190,7 @@ def dying_with_us() -> list[str]:
     return ["setpriv", "--pdeathsig", "TERM"] if shutil.which("setpriv") else []
 
 
-async def _stop(process: "subprocess.Popen[bytes]") -> None:
+async def _stop(process: subprocess.Popen[bytes]) -> None:
     if process.poll() is None:
         process.terminate()
     loop = asyncio.get_running_loop()

@@ -115,7 +115,7 @@ class OurNode:
         return f"{__version__} ({HOT_PATH})"
 
     @contextlib.asynccontextmanager
-    async def start(self, place: Place) -> AsyncIterator["OurServer"]:
+    async def start(self, place: Place) -> AsyncIterator[OurServer]:
         port = free_port()
         argv = [sys.executable, "-m", "ssgovern.cli.main", "server"]
         argv += ["--data-dir", str(place.directory / "data"), "--listen-port", str(port)]

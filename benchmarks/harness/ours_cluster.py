@@ -37,7 +37,7 @@ class OurCluster:
         return f"{__version__} ({HOT_PATH})"
 
     @contextlib.asynccontextmanager
-    async def start(self, place: Place) -> AsyncIterator["OurClusterServer"]:
+    async def start(self, place: Place) -> AsyncIterator[OurClusterServer]:
         async with cluster(place) as nodes:
             server = OurClusterServer(nodes, self._services)
             await server.open()

@@ -18,7 +18,6 @@ from benchmarks.harness.contender import HOST, Address
 from benchmarks.harness.load import LoadError
 from benchmarks.harness.nodes import GROUP, NAMESPACE
 from ssgovern.model import Instance, NodeId, ServiceKey, instance_id, session_id_of, shard_of
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting import addresses
 from ssgovern.sdk.client.connecting.heartbeats import (
     QUIET_BEATS_PER_REQUEST,
@@ -240,7 +239,7 @@ async def idling(seed: Address, count: int, *, home: int | None = None) -> Async
     try:
         for step in (Idler.register, Idler.subscribe):
             left = iter(clients)
-            async with asyncio.timeout(_START_S_MAX), TaskGroup() as workers:
+            async with asyncio.timeout(_START_S_MAX), asyncio.TaskGroup() as workers:
                 for _ in range(_STARTING_AT_ONCE):
                     workers.create_task(work(step, left))
         yield

@@ -13,7 +13,6 @@ from benchmarks.harness import security
 from benchmarks.harness.load import LoadError
 from benchmarks.harness.ours import service_key
 from ssgovern.cli.bench.load import hello, sample_instance
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.frames import (
     HEADER,
     HEARTBEAT_PUSH,
@@ -43,7 +42,7 @@ class Listener(asyncio.Protocol):
         "transport",
     )
 
-    def __init__(self, requests: list[bytes], on_push: Callable[["Listener"], None]) -> None:
+    def __init__(self, requests: list[bytes], on_push: Callable[[Listener], None]) -> None:
         self._requests = requests
         self._reader = FrameReader()
         self.ready: asyncio.Future[None] = asyncio.get_running_loop().create_future()
@@ -130,7 +129,7 @@ async def open_many(
     # Without heartbeats, early sessions could expire before the last one connects.
     keeping = asyncio.create_task(_keep(opened))
     try:
-        async with asyncio.timeout(_CONNECT_S_MAX), TaskGroup() as workers:
+        async with asyncio.timeout(_CONNECT_S_MAX), asyncio.TaskGroup() as workers:
             for _ in range(min(CONNECTING_AT_ONCE, count)):
                 workers.create_task(worker())
     finally:

@@ -120,7 +120,7 @@ def _write_spans(directory: Path, size: StoreSize, now_s: int) -> None:
             records.write(batches, time_s)
 
 
-def _overwrite(batch: TelemetryBatch, columns: dict[int, "array[int]"]) -> None:
+def _overwrite(batch: TelemetryBatch, columns: dict[int, array[int]]) -> None:
     """Replace numbers of a batch's spans, given by their positions."""
     first = 0
     for *_, numbers, names, _ in batch.spans.runs:

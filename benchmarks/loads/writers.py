@@ -17,7 +17,6 @@ from benchmarks.harness.nodes import GROUP, NAMESPACE, Names, Nodes
 from ssgovern import connect
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ShardId, shard_of
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registry import Registry
 
 CLIENTS = 4
@@ -172,7 +171,7 @@ async def writing(nodes: Nodes, *, per_node: int) -> AsyncIterator[Writers]:
             for n in range(CLIENTS)
         ]
         every = [Writer(clients[i % CLIENTS], number) for i, number in enumerate(numbers)]
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             running = [tasks.create_task(writer.run()) for writer in every]
             writers = Writers(every)
             try:

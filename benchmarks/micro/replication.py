@@ -32,7 +32,6 @@ from ssgovern.core.replication.shard_log import ShardLog
 from ssgovern.core.storage.format import LogEntry
 from ssgovern.core.storage.wal import Wal
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Outcome, ServiceKey, SessionId, ShardId, shard_of
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.components import make_part
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.server.node.push_driver import PushDriver
@@ -74,7 +73,7 @@ class Counting:
 class Member:
     """One node's shards: primary of a third of them, replica of all others."""
 
-    def __init__(self, node: NodeId, members: "dict[NodeId, Member]") -> None:
+    def __init__(self, node: NodeId, members: dict[NodeId, Member]) -> None:
         self.node = node
         self._members = members
         self.inbox: list[tuple[NodeId, bytes]] = []
@@ -131,7 +130,7 @@ def agree(members: Iterable[Member], change: Change, rows: dict[ShardId, Placeme
         assert member.metadata.apply(member.metadata.index + 1, body)
 
 
-def found(members: "dict[NodeId, Member]") -> None:
+def found(members: dict[NodeId, Member]) -> None:
     """Give every node a session, a lease and a third of the shards."""
     nodes = members.values()
     agree(nodes, Founded(b"a cluster's id..", ClusterSettings()), {})
@@ -171,7 +170,7 @@ def registration(service: str, number: int) -> tuple[ShardId, InstanceToRegister
     return shard_of(*key), request
 
 
-async def settle(members: "dict[NodeId, Member]", waiting: Counting, until: int) -> None:
+async def settle(members: dict[NodeId, Member], waiting: Counting, until: int) -> None:
     """Deliver messages until `until` proposals are answered and all inboxes are empty."""
     while True:
         for member in members.values():
@@ -189,7 +188,7 @@ async def replicated_us(count: int, *, services: int, depth: int) -> float:
     members: dict[NodeId, Member] = {}
     for node in NODES:
         members[node] = Member(node, members)
-    async with TaskGroup() as group:
+    async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(member.host.run_log()) for member in members.values()]
         tasks += [group.create_task(member.host.run()) for member in members.values()]
         await asyncio.sleep(0)
@@ -206,7 +205,7 @@ async def replicated_us(count: int, *, services: int, depth: int) -> float:
     return spent / count * 1e6
 
 
-async def load(members: "dict[NodeId, Member]", count: int, services: int, depth: int) -> float:
+async def load(members: dict[NodeId, Member], count: int, services: int, depth: int) -> float:
     """Propose `count` registrations and return the seconds of CPU that they took."""
     own: dict[NodeId, list[list[tuple[ShardId, InstanceToRegister]]]] = {node: [] for node in NODES}
     number = 0

@@ -71,7 +71,7 @@ async def serving(
                 await _read(reader)
                 on_step()
                 writer.write(_OK)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             writer.close()
 
     urls = [f"http://{HOST}:{steps_port}/{each}" for each in steps]

@@ -47,7 +47,7 @@ class Etcd:
         return out.stdout.splitlines()[0].removeprefix("etcd Version: ")
 
     @contextlib.asynccontextmanager
-    async def start(self, place: Place) -> AsyncIterator["EtcdServer"]:
+    async def start(self, place: Place) -> AsyncIterator[EtcdServer]:
         ports = [free_port() for _ in self._members]
         peers = {n: _url(free_port()) for n in self._members}
         async with contextlib.AsyncExitStack() as stack:

@@ -92,7 +92,7 @@ class NacosConnection(asyncio.Protocol):
     @classmethod
     async def open(
         cls, address: Address, module: bytes, on_push: OnPush = lambda _type, _message: None
-    ) -> "NacosConnection":
+    ) -> NacosConnection:
         """Connect to a server, given its HTTP address. Raises OSError and LoadError."""
         loop, (host, port) = asyncio.get_running_loop(), address
         _, self = await loop.create_connection(lambda: cls(on_push), host, port + GRPC_PORT_OFFSET)

@@ -97,7 +97,7 @@ class ZooKeeper:
         return f"{jar} (Java {java})"
 
     @contextlib.asynccontextmanager
-    async def start(self, place: Place) -> AsyncIterator["ZooKeeperServer"]:
+    async def start(self, place: Place) -> AsyncIterator[ZooKeeperServer]:
         ports = [free_port() for _ in self._members]
         async with contextlib.AsyncExitStack() as stack:
             processes = [

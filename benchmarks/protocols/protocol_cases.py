@@ -113,13 +113,13 @@ class Exchange(asyncio.Protocol):
         self.index = b"0"
 
     @classmethod
-    async def to(cls, port: int, source: str = HOST) -> "Exchange":
+    async def to(cls, port: int, source: str = HOST) -> Exchange:
         loop = asyncio.get_running_loop()
         transport, exchange = await loop.create_connection(cls, HOST, port, local_addr=(source, 0))
         exchange.transport = transport
         return exchange
 
-    def send(self, request: bytes) -> "asyncio.Future[float]":
+    def send(self, request: bytes) -> asyncio.Future[float]:
         self._done = asyncio.get_running_loop().create_future()
         self.transport.write(request)
         return self._done

@@ -34,7 +34,7 @@ class ZooKeeperSession:
         self._reader, self._writer = reader, writer
 
     @classmethod
-    async def open(cls, port: int, number: int = 0) -> "ZooKeeperSession":
+    async def open(cls, port: int, number: int = 0) -> ZooKeeperSession:
         source = f"127.0.0.{2 + number % 100}", 0
         session = cls(*await asyncio.open_connection(HOST, port, local_addr=source))
         session._writer.write(jute.connect_request())

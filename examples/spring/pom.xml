@@ -9,7 +9,9 @@
   <groupId>example</groupId>
   <artifactId>cart</artifactId>
   <version>v1</version>
-
+  <properties>
+    <java.version>25</java.version>
+  </properties>
   <dependencyManagement>
     <dependencies>
       <dependency>

@@ -116,7 +116,7 @@ def test_recovery_of_noise_is_a_documented_error(first: bytes, second: bytes) ->
     image = image_of({segment_name(1): first, segment_name(2): second})
     try:
         recover(image)
-    except (CorruptionError, ConfigError):
+    except CorruptionError, ConfigError:
         return
     raise AssertionError("noise was taken for a log")
 
@@ -156,7 +156,7 @@ def test_mutated_logs_give_a_prefix_or_a_documented_error(
     assert isinstance(end, EndSeen)
     try:
         records = recover(image)
-    except (CorruptionError, ConfigError):
+    except CorruptionError, ConfigError:
         return
     flat = [each for batch in batches for each in batch]
     found = [as_entry(record) for record in records]
@@ -176,5 +176,5 @@ def test_mutated_snapshots_are_whole_or_refused(chunks: list[bytes], seed: int) 
     try:
         (snapshot,) = run(load_snapshots(SimDisk(image, _no_latency), IDENTITY))
         assert list(snapshot.chunks()) == chunks
-    except (CorruptionError, ConfigError):
+    except CorruptionError, ConfigError:
         return

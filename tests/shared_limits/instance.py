@@ -14,7 +14,6 @@ import time
 from collections.abc import Callable
 
 import ssgovern
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.calls.governor import Governor
 from ssgovern.sdk.calls.guard import Admission, ServiceGuard
 from ssgovern.sdk.calls.limiters.waiting import wait
@@ -50,7 +49,7 @@ async def receive_calls(
         await wait(admission)
         record(arrived, now(), admission.refusal is None)
 
-    async with TaskGroup() as tasks:
+    async with asyncio.TaskGroup() as tasks:
         last, gap = now(), rng.expovariate(1.0)
         while True:
             await asyncio.sleep(_TICK_S)

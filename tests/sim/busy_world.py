@@ -58,7 +58,7 @@ async def node(runtime: SimRuntime, greeting: bytes) -> None:
                 transport.write(greeting + runtime.random_bytes(20))
                 await asyncio.sleep(2 * runtime.rng.random())
                 transport.close()
-            except (OSError, TimeoutError):
+            except OSError, TimeoutError:
                 await asyncio.sleep(0.1)
 
     async def store() -> None:

@@ -21,7 +21,6 @@ from benchmarks.peers import jute
 from benchmarks.peers.nacos import NacosConnection
 from benchmarks.protocols.protocol_cases import http_request, to_consul, to_eureka
 from ssgovern.protocols.zookeeper import wire
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.http import open_http
 from ssgovern.server.node.node import Node
@@ -70,7 +69,7 @@ async def _send(program: Program, port: str, request: bytes) -> bytes:
 async def _repeat(program: Program, port: str, request: bytes, every_s: float) -> None:
     await asyncio.sleep(random.Random(program.number).uniform(0, every_s))
     while True:
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             tasks.create_task(_send(program, port, request))
             await asyncio.sleep(every_s)
 
@@ -250,7 +249,7 @@ class Company:
             await asyncio.sleep(random.Random(-program.number).uniform(0, 2))
             await CLIENTS[program.kind](program, runtime)
 
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for program in self.programs:
                 if program.host == host:
                     self.tasks[program] = tasks.create_task(run(program))

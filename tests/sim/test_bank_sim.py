@@ -165,9 +165,9 @@ class Bank:
             has_committed = await transfer(steps)
         except Refused:
             has_committed = False
-        except (ssgovern.UnavailableError, ssgovern.DeadlineExceededError, TimeoutError):
+        except ssgovern.UnavailableError, ssgovern.DeadlineExceededError, TimeoutError:
             return False
-        except (ssgovern.RevisionConflictError, ssgovern.NotFoundError):
+        except ssgovern.RevisionConflictError, ssgovern.NotFoundError:
             return False
         self.told.append((kind, steps[0][1]["transfer"], has_committed))
         return True

@@ -12,7 +12,6 @@ import pytest
 import ssgovern
 from ssgovern.capabilities.checks import limits
 from ssgovern.capabilities.checks.service import CheckService
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern_sim.cluster.few_shards import few_shards
@@ -66,7 +65,10 @@ class Story:
                         await mine.report_check()
                 await asyncio.sleep(REPORT_EVERY_S)
 
-        async with ssgovern.connect(SEEDS, runtime=runtime) as registry, TaskGroup() as tasks:
+        async with (
+            ssgovern.connect(SEEDS, runtime=runtime) as registry,
+            asyncio.TaskGroup() as tasks,
+        ):
             for service in SERVICES:
                 tasks.create_task(keep(service))
 

@@ -18,7 +18,6 @@ from benchmarks.peers.nacos import JAVA_WAITS_S, NacosConnection
 from benchmarks.protocols.protocol_cases import http_request, to_consul, to_eureka
 from benchmarks.protocols.zookeeper_cases import provider_of
 from ssgovern import limits
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern.server.node.process import serve_protocols
@@ -164,7 +163,7 @@ class JavaClients:
         return [list(self.at.values()).count(node) for node in NODES]
 
     async def _run(self, _runtime: SimRuntime) -> None:
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for number in range(self._count):
                 tasks.create_task(self._stay(number))
 

@@ -11,7 +11,6 @@ import pytest
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registering.registrar import Registrar
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter, LeaseName, Lifetime
@@ -68,7 +67,7 @@ class Fronts:
         }
         ready = asyncio.Event()
         node = Node(load_config(None, {}, flags), runtime, on_ready=lambda _: ready.set())
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             tasks.create_task(node.run())
             await ready.wait()
             cache = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms)

@@ -220,8 +220,6 @@ def _overlooks_a_mass_close(patch):
     patch.setattr(liveness.Liveness, "_is_mass_close", lambda _: False)
 
 
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize(
     ("plant", "name"),

@@ -11,6 +11,4 @@ PREVIOUS_SOURCE = Path(__file__).resolve().parents[1] / "formats/10-0.9.0/source
 
 def extract(archive: Path, target: Path) -> None:
     with tarfile.open(archive) as packed:
-        # Python 3.12 warns without a filter, and filters came only with 3.11.4.
-        packed.extraction_filter = getattr(tarfile, "data_filter", None)
         packed.extractall(target)

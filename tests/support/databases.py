@@ -174,7 +174,7 @@ def _serving(
         assert process.poll() is None, f"the server ended: {log.read_text()}"
         try:
             return server.run("select 1") == [(1,)]
-        except (psycopg.OperationalError, pymysql.OperationalError):
+        except psycopg.OperationalError, pymysql.OperationalError:
             return False
 
     process = start()

@@ -1,6 +1,6 @@
 module example.com/clients
 
-go 1.24
+go 1.27
 
 require (
 	github.com/hashicorp/consul/api v1.32.1

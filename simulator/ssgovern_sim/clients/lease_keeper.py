@@ -15,7 +15,6 @@ from dataclasses import dataclass
 from ssgovern import limits
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import ServiceKey
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.sdk.client.registry import connect
 from ssgovern.server.api.cluster_client import ClusterClient
@@ -59,7 +58,7 @@ class LeaseKeeper(RawClient):
         self._renewer = Registrar(self._cluster_client, timeout_ms=1_000)
 
     async def run(self) -> None:
-        async with AsyncExitStack() as cleanup, TaskGroup() as tasks:
+        async with AsyncExitStack() as cleanup, asyncio.TaskGroup() as tasks:
             cleanup.push_async_callback(self._cluster_client.close)
             tasks.create_task(self._renew_for_ever())
             while True:

@@ -16,7 +16,6 @@ from typing import TypeVar
 
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance, ServiceKey
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
 from ssgovern.sdk.client.registering.registration import Registration
 from ssgovern.sdk.client.registry import Registry, connect
@@ -169,7 +168,7 @@ class Life:
         self.stage.lives[self.plan.name] = self
         stopping = asyncio.Event()
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, stopping.set)
-        async with self.registry, TaskGroup() as group:
+        async with self.registry, asyncio.TaskGroup() as group:
             tasks = [group.create_task(program) for program in self._programs()]
             await stopping.wait()
             for task in tasks:

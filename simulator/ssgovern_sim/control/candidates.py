@@ -29,7 +29,6 @@ from ssgovern.errors import (
     UnavailableError,
 )
 from ssgovern.model import NodeId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.candidate.raft_codec import decode_messages
 from ssgovern.server.node.candidate.raft_driver import RaftDriver
 from ssgovern_sim.control.candidates_judge import AppliedState, CandidatesJudge
@@ -93,9 +92,9 @@ class SimCandidate:
             snapshot=self.state.encode,
         )
         self._term = driver.term
-        # Since Python 3.12, `async with server` would wait until the peers have disconnected.
+        # `async with server` would wait until the peers have disconnected.
         with closing(await asyncio.start_server(self._serve, "0.0.0.0", _PORT)):
-            async with TaskGroup() as group:
+            async with asyncio.TaskGroup() as group:
                 group.create_task(driver.run())
                 group.create_task(self._append())
                 group.create_task(self._read())
@@ -115,7 +114,7 @@ class SimCandidate:
                     writer.write(b".")
                 elif body and self.driver is not None:
                     self.driver.receive(NodeId(source), body)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             pass
         finally:
             _abort(writer)
@@ -136,7 +135,7 @@ class SimCandidate:
                     async with asyncio.timeout(1.0):
                         await reader.readexactly(1)
                     await asyncio.sleep(0.3)
-            except (OSError, asyncio.IncompleteReadError):
+            except OSError, asyncio.IncompleteReadError:
                 pass
             del self._writers[other]
             _abort(writer)
@@ -184,7 +183,7 @@ class SimCandidate:
             after = driver.applied_index - (self._rng.random() < 0.05)
             try:
                 index = await driver.append(body, after=max(after, 0))
-            except (FencedError, OverloadedError):
+            except FencedError, OverloadedError:
                 judge.on_refused(body)
             except UnavailableError:
                 run.counts["append of unknown outcome"] += 1
@@ -201,7 +200,7 @@ class SimCandidate:
             known = judge.highest_acknowledged
             try:
                 index = await driver.confirm_read()
-            except (NotControllerError, OverloadedError):
+            except NotControllerError, OverloadedError:
                 continue
             judge.on_read(index, known, driver.applied_index)
 
@@ -273,7 +272,7 @@ class CandidatesRun:
             candidate = self.lives[node] = SimCandidate(self, node, runtime)
             try:
                 await candidate.run()
-            except* (StorageFailedError, DiskFullError):
+            except* StorageFailedError, DiskFullError:
                 self.counts["stopped by its disk"] += 1
 
         return main

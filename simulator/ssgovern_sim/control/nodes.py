@@ -22,7 +22,6 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import LogPosition, NodeId, ShardId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.components import with_entries
 from ssgovern.server.node.candidate.controller_driver import ControllerDriver
 from ssgovern.server.node.candidate.founding import Claim
@@ -192,7 +191,7 @@ class ControlNode:
         self.on_lease: Callable[[ControlNode], None] = lambda _node: None
         self._loop = asyncio.get_running_loop()
         self._incarnation = process.incarnation
-        self._tasks = TaskGroup()
+        self._tasks = asyncio.TaskGroup()
         self._requested: dict[ShardId, tuple[int, int]] = {}
         self._registration = NodeRegistration(
             node,
@@ -252,7 +251,7 @@ class ControlNode:
             self._tasks.create_task(self._become_candidate().run())
 
     async def run(self) -> None:
-        async with TaskGroup() as self._tasks:
+        async with asyncio.TaskGroup() as self._tasks:
             self._tasks.create_task(self.member.run())
             self._tasks.create_task(self._act_as_primary())
             if self.controller is not None:

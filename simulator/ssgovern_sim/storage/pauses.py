@@ -16,7 +16,7 @@ class _Pause:
     def __init__(self, operation: str) -> None:
         self.operation = operation
 
-    def __await__(self) -> Generator[str, None, None]:
+    def __await__(self) -> Generator[str]:
         yield self.operation
 
 

@@ -221,7 +221,7 @@ class SimLoop(LoopNetwork):
                         handle._context.run(handle._callback, *handle._args)
                     else:
                         handle._context.run(handle._callback)
-                except (SystemExit, KeyboardInterrupt):
+                except SystemExit, KeyboardInterrupt:
                     raise
                 except BaseException as error:  # noqa: BLE001 - as asyncio does
                     self._callback_failed(handle, error)

@@ -203,11 +203,11 @@ class LazyGroup(click.Group):
         try:
             result = super().main(given, *rest, **extra)
             sys.stdout.flush()
-        except (_ReaderGoneError, BrokenPipeError):
+        except _ReaderGoneError, BrokenPipeError:
             # Redirect standard output, so that the flush at exit does not hit the closed pipe.
             os.dup2(os.open(os.devnull, os.O_WRONLY), 1)
             sys.exit(EXIT_OK)
-        except (KeyboardInterrupt, click.Abort):
+        except KeyboardInterrupt, click.Abort:
             sys.exit(EXIT_INTERRUPTED)
         except click.UsageError as error:
             error.show()

@@ -42,7 +42,7 @@ async def in_chosen_namespace(
                 names = await namespace_names(registry)
                 meant = names.ids_named(target.namespace) if target.namespace not in names else []
                 is_mistaken = bool(meant) and not await holds_anything(registry, target.namespace)
-        except (SsGovernError, TimeoutError):
+        except SsGovernError, TimeoutError:
             # The command reports an outage or a denial itself, and `run` works without the nodes.
             return target
         if meant:

@@ -66,10 +66,10 @@ def _read() -> dict[str, tuple[str, float]]:
     try:
         saved = json.loads(path().read_bytes())
         return {address: (str(token), float(end)) for address, (token, end) in saved.items()}
-    except (FileNotFoundError, NotADirectoryError, PermissionError):
+    except FileNotFoundError, NotADirectoryError, PermissionError:
         # A service's user often has no home directory, or that of the user who started it.
         return {}
-    except (OSError, ValueError, TypeError, AttributeError):
+    except OSError, ValueError, TypeError, AttributeError:
         raise ConfigError(f"{path()} cannot be read: delete it, and log in again") from None
 
 

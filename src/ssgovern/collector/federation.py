@@ -41,7 +41,6 @@ from ssgovern.errors import (
     UnavailableError,
     UnsupportedTypeError,
 )
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.telemetry.limits import TELEMETRY_CONNECT_MS
 from ssgovern.transport.tls import TlsDialler
 from ssgovern.wire.pb.telemetry_pb2 import CollectorAddress
@@ -144,7 +143,7 @@ class Federation:
             except SsGovernError as error:
                 outcomes[id_] = error
 
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             tasks.create_task(fetch(None))
             shared = self._membership.own.store if query.action == "telemetry-read" else ""
             for peer in await self._membership.peers():

@@ -99,7 +99,9 @@ def figures_of(tallies: Iterable[CallTally], seconds: float, *, cells: bool) -> 
         "calls": calls,
         "errors": errors,
         "rate": _rounded(calls / seconds),
-        "mean_ms": _rounded(sum(map(mul, map(_middle_ms, order), counts)) / (calls or 1)),
+        "mean_ms": _rounded(
+            sum(map(mul, map(_middle_ms, order), counts, strict=False)) / (calls or 1)
+        ),
         **{f"p{percent}_ms": percentile_ms(percent) for percent in (50, 90, 95, 99)},
         "max_ms": percentile_ms(100),
         "from_spans": from_spans,

@@ -59,7 +59,7 @@ from ssgovern.runtime import Runtime
 from ssgovern.runtime.container import check_writable, memory_bytes_max
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
 from ssgovern.runtime.process import resident_bytes
-from ssgovern.runtime.tasks import TaskGroup, cancelled
+from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.telemetry.collectors import COLLECTORS, find_collectors
 from ssgovern.server.api.http.port.server import Bounds, HttpServer
@@ -131,7 +131,7 @@ class Collector:
         try:
             async with AsyncExitStack() as stores:
                 directory = await self._open_stores(stores)
-                async with TaskGroup() as tasks, AsyncExitStack() as ports:
+                async with asyncio.TaskGroup() as tasks, AsyncExitStack() as ports:
                     # Keep the writer outside the task group, so that it is not cancelled with the
                     # group. It must run until the ports have finished their requests.
                     writing = asyncio.get_running_loop().create_task(self.intake.run())
@@ -246,7 +246,7 @@ class Collector:
                 needed = f"the processes also need the ports {own[0]} to {own[-1]}"
                 raise ConfigError(f"cannot listen on {host}:{port}: {error}; {needed}") from error
 
-    def _start_others(self, tasks: TaskGroup) -> None:
+    def _start_others(self, tasks: asyncio.TaskGroup) -> None:
         settings, given = self._plan.settings, self._plan.instructions
         tasks.create_task(self._spread_senders(Path(settings.dir, IDENTITY_FILE)))
         first = {"id": self.membership.own.id, "budget": self._budget_bytes * settings.processes}

@@ -36,7 +36,7 @@ class CountSnapshots:
         try:
             ticket, name, offset = json.loads(body)
             store, ticket, offset = self._stores[name], str(ticket), int(offset) % (1 << 62)
-        except (ValueError, TypeError, KeyError, OverflowError):
+        except ValueError, TypeError, KeyError, OverflowError:
             raise InvalidArgumentError("this is no request for a piece of a backup") from None
         if not store.disk_bytes:
             return bytes(8)

@@ -29,7 +29,6 @@ from ssgovern.errors import (
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport import handshake
 from ssgovern.transport.channel import (
     Channel,
@@ -166,7 +165,7 @@ class PeerLinks:
 
     async def run(self) -> None:
         """Maintain all links until cancelled. Cancellation does not trigger `on_lost`."""
-        async with TaskGroup() as group:
+        async with asyncio.TaskGroup() as group:
             while True:
                 self._changed.clear()
                 for link in self._links.values():

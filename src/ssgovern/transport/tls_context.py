@@ -45,7 +45,7 @@ def marks_of(paths: Iterable[str]) -> Marks:
 def trusting_context(ca: str | None) -> ssl.SSLContext:
     """Return a client context that trusts the CAs in a file, by default those of the system."""
     context = ssl.create_default_context(cafile=ca)
-    # Python 3.13 turns this on, and then rejects a CA that a plain `openssl req -x509` has made.
+    # Python turns this on, and then rejects a CA that a plain `openssl req -x509` has made.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context
 

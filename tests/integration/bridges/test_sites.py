@@ -190,7 +190,7 @@ class Story:
                 reader, writer = await asyncio.open_connection(chosen.host, chosen.port)
                 with closing(writer):
                     found.add(await reader.read())
-            except (ssgovern.SsGovernError, OSError):
+            except ssgovern.SsGovernError, OSError:
                 return {b"failed"}
         return found
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -107,7 +106,7 @@ SERVERS = {
 }
 RUN = "ss-govern run {service} --host 127.0.0.1 --port {port} -- "
 UWSGI = (
-    "uwsgi_python3 --http-socket 127.0.0.1:{port} -w app:app --master --die-on-term"
+    "uwsgi --http-socket 127.0.0.1:{port} -w app:app --master --die-on-term"
     f" --enable-threads --lazy-apps --pythonpath {Path(ssgovern.__file__).parents[1]}"
     f" --pythonpath {sysconfig.get_path('purelib')}"
 )
@@ -211,8 +210,6 @@ def test_no_call_fails_that_a_retry_may_repair(
     tmp_path: Path,
 ) -> None:
     """A restart drains and fails no POST, and neither a pause nor a kill fails a GET."""
-    if "uwsgi" in name and shutil.which("uwsgi_python3") is None:
-        pytest.skip("uWSGI is not installed")
     is_grpc = name.startswith("grpc")
     (tmp_path / "app.py").write_text(GRPC_APP if is_grpc else APPS)
     environ = {"SERVICE": service, "SS_GOVERN_SERVER": rules_node.address}

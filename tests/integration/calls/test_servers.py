@@ -27,7 +27,7 @@ from ssgovern.sdk.client.registering.handover import HANDOVER_MS
 BIND = "-b 127.0.0.1:{port}"
 UVICORN_WORKER = "-k uvicorn_worker.UvicornWorker"
 UWSGI = (
-    "uwsgi_python3 --http-socket 127.0.0.1:{port} --master --die-on-term -w flask_site:app "
+    "uwsgi --http-socket 127.0.0.1:{port} --master --die-on-term -w flask_site:app "
     f"--pythonpath {Path(ssgovern.__file__).parents[1]} "
     f"--pythonpath {sysconfig.get_path('purelib')}"
 )
@@ -276,8 +276,6 @@ def test_a_worker_that_fails_to_boot_hands_nothing_over(site: Site) -> None:
 
 def test_uwsgi_is_told_what_it_needs(site: Site) -> None:
     """Under uWSGI the log names the missing options and the command that drains."""
-    if shutil.which("uwsgi_python3") is None:
-        pytest.skip("uWSGI is not installed")
     site.start(UWSGI)
     site.until(lambda: f"ss-govern run {site.service} --port {site.port} -- uwsgi" in site.log())
     assert "--lazy-apps" in site.log()
@@ -285,8 +283,6 @@ def test_uwsgi_is_told_what_it_needs(site: Site) -> None:
 
 def test_uwsgi_drains_under_the_run_command(site: Site) -> None:
     """With the documented options, uWSGI's workers make governed calls and a stop loses none."""
-    if shutil.which("uwsgi_python3") is None:
-        pytest.skip("uWSGI is not installed")
     run = "ss-govern run {service} --port {port} --host 127.0.0.1 --grace 0.5 --"
     site.start(f"{run} {UWSGI} --enable-threads --lazy-apps")
     site.until_served()

@@ -2,7 +2,6 @@
 
 import os
 import shlex
-import shutil
 import signal
 import subprocess
 import sys
@@ -47,7 +46,7 @@ signal.pause()
 TASKS = "import celery, settings\napp = celery.Celery(broker='memory://')"
 GUNICORN = "gunicorn settings:app --preload -w 2 -b 127.0.0.1:{port}"
 UWSGI = (
-    "uwsgi_python3 --http-socket 127.0.0.1:{port} --master --enable-threads -w settings:app"
+    "uwsgi --http-socket 127.0.0.1:{port} --master --enable-threads -w settings:app"
     f" --pythonpath {Path(ssgovern.__file__).parents[1]}"
     f" --pythonpath {sysconfig.get_path('purelib')}"
 )
@@ -136,7 +135,6 @@ def test_idle_workers_follow_changes_and_count_in_a_wait(tmp_path, env, server):
         assert "Traceback" not in log()
 
 
-@pytest.mark.skipif(not shutil.which("uwsgi_python3"), reason="uWSGI is not installed")
 def test_a_worker_of_uwsgi_catches_up_at_its_first_read(tmp_path, env, registry):
     """Without Python's fork hooks, a worker still sees what changed and was deleted meanwhile."""
     port = free_port()

@@ -137,7 +137,7 @@ def test_a_release_has_all_its_files(released: Released) -> None:
     """A release's checksums match, and its bill of materials lists no development tools."""
     sums = (released.dist / "SHA256SUMS").read_text().splitlines()
     listed = dict(reversed(line.split("  ")) for line in sums)
-    compiled = [name for name in listed if name.startswith(f"{NAME}-cp311-abi3-manylinux_2_17_")]
+    compiled = [name for name in listed if name.startswith(f"{NAME}-cp315-abi3-manylinux_2_17_")]
     signed = [f"{STARTER}-central.zip", *(f"{each}.asc" for each in STARTER_FILES)]
     has_java = bool(shutil.which("mvn") and shutil.which("javac"))
     assert listed.keys() - compiled == {

@@ -204,7 +204,7 @@ async def teller(nodes: str, url: str, queue: str) -> None:
                 told = "committed" if await kind(*moves) else "undone"
             except Refused:
                 told = "undone"
-            except (ssgovern.SsGovernError, httpx.HTTPError, TimeoutError):
+            except ssgovern.SsGovernError, httpx.HTTPError, TimeoutError:
                 told = "unknown"
                 await asyncio.sleep(0.2)
             os.write(1, f"{kind.__name__} {name} {told}\n".encode())

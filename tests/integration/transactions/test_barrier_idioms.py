@@ -39,7 +39,7 @@ from ssgovern.sdk.transactions.sync_adapter import resolved
 _KINDS = ("sqlite", "postgresql", "mysql")
 _BLOCKING = {"sqlite": "pysqlite", "postgresql": "psycopg", "mysql": "pymysql"}
 _ASYNC = (("sqlite", "aiosqlite"), ("postgresql", "asyncpg"), ("postgresql", "psycopg"))
-_PEP_249_MODES = ("sqlite3 always open", "sqlite3 never open") * (sys.version_info >= (3, 12))
+_PEP_249_MODES = ("sqlite3 always open", "sqlite3 never open")
 DRIVERS = [
     *product(_KINDS, ("DB-API", "DB-API autocommit")),
     *(("sqlite", mode) for mode in ("aiosqlite", *_PEP_249_MODES)),

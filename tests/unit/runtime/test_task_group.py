@@ -6,8 +6,6 @@ import asyncio
 
 import pytest
 
-from ssgovern.runtime.tasks import TaskGroup
-
 
 async def _fail() -> None:
     await asyncio.sleep(0)
@@ -22,7 +20,7 @@ async def _fail_when_cancelled() -> None:
 
 
 async def _group_that_fails(*, in_body: bool) -> None:
-    async with TaskGroup() as group:
+    async with asyncio.TaskGroup() as group:
         group.create_task(_fail())
         if in_body:
             await asyncio.Event().wait()
@@ -50,7 +48,7 @@ def test_a_cancellation_from_outside_is_not_forgotten_when_a_task_fails_meanwhil
     async def parent() -> None:
         nonlocal went_on
         with pytest.raises(ExceptionGroup):
-            async with TaskGroup() as group:
+            async with asyncio.TaskGroup() as group:
                 group.create_task(_fail_when_cancelled())
         await asyncio.sleep(0)
         went_on = True

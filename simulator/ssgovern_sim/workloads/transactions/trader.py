@@ -15,7 +15,6 @@ from functools import partial
 
 from ssgovern.errors import ErrorCode, SsGovernError
 from ssgovern.model import DEFAULT_NAMESPACE
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registry import connect
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.ids import TRANSACTIONS, shard_of_id
@@ -45,7 +44,7 @@ class Trader(RawClient):
         self._number = 0
 
     async def run(self) -> None:
-        async with self._registry, TaskGroup() as tasks:
+        async with self._registry, asyncio.TaskGroup() as tasks:
             worker = Worker(self._coordinator.client, self._carry_out)
             worker.offer(
                 pb.Offer(namespace=DEFAULT_NAMESPACE, resource=each, process=self._process)

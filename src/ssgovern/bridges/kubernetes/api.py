@@ -143,7 +143,7 @@ class KubeApi:
                 if not answer.is_success:
                     raise _refusal(method, path, answer, await answer.aread())
                 yield answer
-        except (httpx.LocalProtocolError, httpx.InvalidURL, UnicodeError):
+        except httpx.LocalProtocolError, httpx.InvalidURL, UnicodeError:
             # Their text would quote the token.
             raise OldRegistryError("the kubeconfig's server or token is malformed") from None
         except (OSError, httpx.RequestError) as error:

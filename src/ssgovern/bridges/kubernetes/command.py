@@ -43,7 +43,6 @@ from ssgovern.errors import SsGovernError
 from ssgovern.limits import ZONE_BYTES_MAX
 from ssgovern.model import check_name, instance_id
 from ssgovern.model.hosts import is_any
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.cluster_client import ClusterClient
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -229,7 +228,7 @@ async def _run(
         f"keeping Kubernetes at {api.access.server} and ss-govern"
         f" ({target.namespace}/{target.group_name}) in step; Ctrl-C stops"
     )
-    async with TaskGroup() as tasks:
+    async with asyncio.TaskGroup() as tasks:
         for each in lists.values():
             tasks.create_task(each.follow())
         for bridge in imports:

@@ -74,7 +74,7 @@ def find_access(kubeconfig: str | None, context: str | None) -> KubeAccess:
         raise ConfigError(f"{source}: a certificate or key is invalid") from None
     except OSError as error:
         raise ConfigError(f"cannot read {error.filename or source}: {error.strerror}") from None
-    except (yaml.YAMLError, ValueError, LookupError, TypeError, AttributeError):
+    except yaml.YAMLError, ValueError, LookupError, TypeError, AttributeError:
         raise ConfigError(f"{source} is no valid kubeconfig; try `kubectl config view`") from None
 
 
@@ -125,7 +125,7 @@ def _access(cluster: Mapping[str, Any], user: Mapping[str, Any], namespace: str)
     tls = ssl.create_default_context(
         cadata=content(cluster, "certificate-authority").decode() or None
     )
-    # The CAs of many clusters lack the key identifiers that Python 3.13 demands.
+    # The CAs of many clusters lack the key identifiers that Python demands by default.
     tls.verify_flags &= ~ssl.VERIFY_X509_STRICT
     if cluster.get("insecure-skip-tls-verify") is True:
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
@@ -158,7 +158,7 @@ async def _run_plugin(plugin: Mapping[str, Any]) -> str:
         async with asyncio.timeout(_PLUGIN_S_MAX):
             output, _ = await child.communicate()
         return str(json.loads(output)["status"]["token"])
-    except (TimeoutError, ValueError, LookupError, TypeError):
+    except TimeoutError, ValueError, LookupError, TypeError:
         raise OldRegistryDownError(f"the kubeconfig's command {command} printed no token") from None
     finally:
         if child.returncode is None:

@@ -267,5 +267,5 @@ def _is_within(wanted: object, found: object, key: str = "") -> bool:
             for name, it in wanted.items()
         )
     if isinstance(wanted, list) and isinstance(found, list):
-        return len(wanted) == len(found) and all(map(_is_within, wanted, found))
+        return len(wanted) == len(found) and all(map(_is_within, wanted, found, strict=False))
     return wanted == found or (wanted == {} and found is None)

@@ -23,7 +23,6 @@ from ssgovern.bridges.migrate.sides.side import (
 )
 from ssgovern.cli.output import counted
 from ssgovern.errors import PermissionDeniedError, Retry, SsGovernError
-from ssgovern.runtime.tasks import TaskGroup
 
 
 class BridgeDirection(NamedTuple):
@@ -83,7 +82,7 @@ class Bridge:
         lists = dict(zip(self._sides, listed, strict=True))
         self.is_in_step = has_read = None not in listed
         now_s = asyncio.get_running_loop().time()
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for each in self.directions:
                 changes = each.mirror.plan(lists[each.source], lists[each.target], now_s)
                 tasks.create_task(self.write(each, changes))

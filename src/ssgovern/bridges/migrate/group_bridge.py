@@ -33,7 +33,6 @@ from ssgovern.cli.interrupt import until_stopped
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.model import check_name
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registering.registrar import Registrar
 from ssgovern.server.api.cluster_client import ClusterClient
 
@@ -183,7 +182,7 @@ async def _run_until_cancelled(
     bridge: Bridge, others: list[_OtherStep], options: BridgeOptions, progress: BridgeProgress
 ) -> None:
     with unwrapped():
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for each in bridge.directions:
                 tasks.create_task(bridge.keep_alive(each, min(options.ttl / 4, _RENEWAL_S_MAX)))
             await bridge.step(is_first=True)

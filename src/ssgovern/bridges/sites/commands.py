@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import re
 import socket
@@ -28,7 +29,6 @@ from ssgovern.errors import NotFoundError
 from ssgovern.model import check_instance_id
 from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.credentials import read_token
 from ssgovern.sdk.client.connecting.tls import Tls
 from ssgovern.server.api.cluster_client import ClusterClient
@@ -115,7 +115,7 @@ async def link(target: Target, /, others: dict[str, str], **given: Any) -> None:
             each.progress.note(f"reading {others[site]} into {target.server}; Ctrl-C stops")
 
         async def run() -> None:
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(Switchboard(links, SiteReader(*here), options).run())
                 for each in links.values():
                     tasks.create_task(each.run())

@@ -28,7 +28,6 @@ from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.copies import site_of
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registering.registrar import Registrar
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.server.api.cluster_client import ClusterClient
@@ -101,7 +100,7 @@ class SiteLink:
     async def run(self) -> None:
         """Copy and report until cancelled."""
         options = self._options
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             renewal_s = min(options.ttl / 4, _RENEWAL_S_MAX)
             tasks.create_task(self._bridge.keep_alive(self._direction, renewal_s))
             tasks.create_task(repeat(self._copy_instances, options.interval))

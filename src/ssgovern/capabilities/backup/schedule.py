@@ -140,7 +140,7 @@ class BackupSchedule:
 
         try:
             await back_up(registry, writer, self._runtime.wall_ms(), on_shard)
-        except (SsGovernError, OSError):
+        except SsGovernError, OSError:
             await writer.abort()
             raise
         log.info("wrote the backup %s, %d bytes", Path(self._settings.dir, name), writer.size_bytes)

@@ -82,7 +82,7 @@ class NameLookups:
             if lookup.cancel():
                 raise OSError(errno.ENOBUFS, "all threads for name lookups are busy")
             found = await answer
-        except (socket.gaierror, UnicodeError):
+        except socket.gaierror, UnicodeError:
             return []
         finally:
             answer.cancel()
@@ -166,7 +166,7 @@ async def _follow(
             return result
         try:
             check, target = _redirected(check, target, result)
-        except (InvalidArgumentError, ValueError):
+        except InvalidArgumentError, ValueError:
             return CheckResult(_CRITICAL, f"HTTP {result.status}: the redirect's URL is invalid")
     return CheckResult(_CRITICAL, f"stopped after {_REQUESTS_MAX} redirects")
 
@@ -201,7 +201,7 @@ async def _try_each(
     for address in addresses:
         try:
             return await attempt(check, target, address, deadline)
-        except (ssl.SSLError, TimeoutError):
+        except ssl.SSLError, TimeoutError:
             raise
         except OSError as error:
             errors.append(error)

@@ -40,7 +40,6 @@ from ssgovern.model import Outcome, ServiceKey, ShardId, check_instance_id, shar
 from ssgovern.model.health import bounded_output, parse_target
 from ssgovern.model.hosts import is_loopback
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.server.service.health import (
     TargetPolicy,
@@ -239,7 +238,7 @@ class CheckService:
     async def run(self) -> None:
         """Run checks until cancelled."""
         try:
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 while True:
                     await self._has_checks.wait()
                     self._clock.tick(_real_ms())
@@ -261,12 +260,12 @@ class CheckService:
         for change in self.timetable.tick(now_ms):
             self._log(change)
 
-    def _start_probes(self, tasks: TaskGroup) -> None:
+    def _start_probes(self, tasks: asyncio.TaskGroup) -> None:
         for timed in self.timetable.take_probes():
             self.probes += 1
             tasks.create_task(self._probe(timed, tasks), name="probe")
 
-    async def _probe(self, timed: TimedCheck, tasks: TaskGroup) -> None:
+    async def _probe(self, timed: TimedCheck, tasks: asyncio.TaskGroup) -> None:
         stalled_ms = self._clock.stalled_ms(_real_ms())
         result = await probe(timed.check, self._registry.check_policy, self.resolve)
         stalled_ms = self._clock.stalled_ms(_real_ms()) - stalled_ms

@@ -12,7 +12,6 @@ from typing import TYPE_CHECKING, Any
 from ssgovern.capabilities.polling.room import Room
 from ssgovern.errors import PermissionDeniedError, UnavailableError
 from ssgovern.model import SessionId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.foreign.port_loads import POLLING
 from ssgovern.server.api.native.capabilities import NativeOperation, NativeRequest
 from ssgovern.server.node.lifecycle import RunContext
@@ -31,7 +30,7 @@ class PollingService:
     """The polling programs of one node."""
 
     def __init__(self, _registry: RegistryService) -> None:
-        self._running: tuple[RunContext[Any, None], Room, TaskGroup] | None = None
+        self._running: tuple[RunContext[Any, None], Room, asyncio.TaskGroup] | None = None
         self._programs: Programs | None = None
         self._tasks: dict[asyncio.Task[None], None] = {}
 
@@ -49,7 +48,7 @@ class PollingService:
         """Serve programs during the block, and own their tasks."""
         room = Room(context.config, context.descriptors, context.admission)
         context.loads.connections[POLLING] = room.__len__
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             self._running = context, room, tasks
             try:
                 yield

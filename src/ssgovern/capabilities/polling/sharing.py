@@ -16,7 +16,6 @@ from ssgovern.capabilities.polling.programs import session_id_of
 from ssgovern.capabilities.polling.services import bodies
 from ssgovern.errors import SsGovernError
 from ssgovern.model import valid_key
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.calls.limiters.shared_limits import ask_primary
 from ssgovern.sdk.rules.language.items import check_service
 from ssgovern.server.api.http.answers import Answer
@@ -55,7 +54,7 @@ async def share(context: ApiContext, request: ApiRequest) -> Answer:
     decided: list[asyncio.Task[quota_pb2.TakeResponse]] = []
     failure: BaseException | None = None
     try:
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for each in asked.takes:
                 fields = each.model_dump()
                 fields["counter"] = bytes.fromhex(each.counter)

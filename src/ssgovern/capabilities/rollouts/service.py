@@ -27,7 +27,6 @@ from ssgovern.model import DEFAULT_GROUP, ServiceKey, shard_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import topic_of
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.server.service.access import Principal
@@ -69,7 +68,7 @@ class RolloutService:
         versions = RunningVersions(self.registry)
         deployments = DeploymentDriver(self.cluster, self.observer, self.runtime.wall_ms)
         judging: asyncio.Task[None] | None = None
-        async with TaskGroup() as group:
+        async with asyncio.TaskGroup() as group:
             while True:
                 await asyncio.sleep(limits.ROLLOUT_ROUND_MS / 1000)
                 tasks = {topic: task for topic, task in tasks.items() if not task.done()}

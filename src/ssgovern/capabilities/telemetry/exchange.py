@@ -110,7 +110,7 @@ async def post(
     except (httpx.ConnectError, httpx.ConnectTimeout, httpx.InvalidURL, ValueError) as error:
         why = str(first_cause(error)) or "no answer in time"
         raise UnavailableError(f"cannot connect to the collector at {address}: {why}") from None
-    except (httpx.TransportError, OSError):
+    except httpx.TransportError, OSError:
         raise UnavailableError(f"the collector at {address} closed the connection") from None
     if response.status_code != 200:
         raise _error_of(answer, address)
@@ -122,5 +122,5 @@ def _error_of(problem: bytes, address: str) -> SsGovernError:
         found = json.loads(problem[: limits.HTTP_BODY_BYTES_MAX])
         fields = {str(name): str(value) for name, value in found["fields"].items()}
         return error_from_wire(int(found["code"]), 0, str(found["detail"]), fields)
-    except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+    except ValueError, KeyError, TypeError, AttributeError, RecursionError:
         return UnavailableError(f"{address} does not answer like a collector")

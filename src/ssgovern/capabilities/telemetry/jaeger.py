@@ -284,7 +284,7 @@ def _duration_ms(text: str, field: str) -> float:
 def _conditions(tags: str) -> dict[str, object]:
     try:
         given = json.loads(tags or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         given = None
     if not isinstance(given, dict) or not given.keys() <= _TAGS.keys():
         raise InvalidArgumentError(

@@ -36,7 +36,7 @@ def _time_ms(field: str, text: str, now_ms: int) -> int:
             # An unescaped `+` before the offset arrives as a space.
             when = datetime.fromisoformat(re.sub(r"(:\d\d[.\d]*) (?=\d)", r"\1+", text.upper()))
             found = int(when.replace(tzinfo=when.tzinfo or UTC).timestamp() * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         found = -1
     if not 0 <= found < TIME_MS_MAX:
         raise InvalidArgumentError(f"{field} is not understood: give {TIME_FORMS}", field=field)

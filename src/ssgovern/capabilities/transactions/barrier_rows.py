@@ -6,6 +6,7 @@ Invariant: no error repeats the database's URL, which may hold a password.
 
 from __future__ import annotations
 
+import asyncio
 import importlib
 from collections.abc import Mapping
 from contextlib import closing
@@ -14,7 +15,6 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from urllib.parse import parse_qsl, unquote, urlsplit
 
 from ssgovern.errors import ConfigError, NotFoundError
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.transactions.databases import columns_of
 
 if TYPE_CHECKING:
@@ -83,7 +83,7 @@ def _connect(driver: Any, url: str) -> Any:
         given["dbname" if driver.__name__ == "psycopg" else "database"] = unquote(parts.path[1:])
         options = {key: value for key, value in given.items() if value}
         return driver.connect(**options | dict(parse_qsl(parts.query)))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise ConfigError(
             "the database's URL is malformed or has an unknown option; percent-encode special"
             " characters in its password"
@@ -104,7 +104,7 @@ async def unknown_to(
                 unknown.add(id_)
 
     try:
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for _ in range(_ASKED_AT_ONCE):
                 tasks.create_task(ask())
     except ExceptionGroup as errors:

@@ -257,7 +257,7 @@ async def _retry_all(operator: TransactionOperator) -> tuple[int, int, bool]:
                 continue
             try:
                 await operator.intervene(each.id, "retry")
-            except (NotFoundError, RevisionConflictError):
+            except NotFoundError, RevisionConflictError:
                 # It has ended since it was listed.
                 continue
             count += 1

@@ -115,7 +115,7 @@ async def _follow(reader: AuditTail, target: Target, newest: int, count: int | N
         try:
             entries = await reader.read(loop.time() + target.timeout_s, newest)
             began = True
-        except (UnavailableError, DeadlineExceededError):
+        except UnavailableError, DeadlineExceededError:
             # Fail only if the server has never answered. Later outages are printed by
             # `ConnectionReport`, and the read is retried.
             if not began:

@@ -17,7 +17,6 @@ from ssgovern.cli.bench.routes import PrimaryRoutes
 from ssgovern.cli.bench.routes import hello as hello
 from ssgovern.errors import Retry, SsGovernError, UnavailableError
 from ssgovern.model import ShardId, shard_of
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.addresses import Address
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.transport.tls import TlsDialler
@@ -325,7 +324,7 @@ async def drive(
     loop = asyncio.get_running_loop()
     await routes.refresh(loop.time())
     sessions = [LoadSession(run, workload, in_flight, token) for workload in workloads]
-    async with TaskGroup() as group:
+    async with asyncio.TaskGroup() as group:
         tasks = []
         try:
             connections = [await _connect(session, routes) for session in sessions]

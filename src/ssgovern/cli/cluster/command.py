@@ -184,7 +184,7 @@ async def _until_gone(registry: Registry, node_id: int) -> None:
     while True:
         try:
             found = await registry.cluster_status()
-        except (PermissionDeniedError, UnauthenticatedError):
+        except PermissionDeniedError, UnauthenticatedError:
             raise
         except SsGovernError as error:
             # Retry, because the node that we are connected to may be the node that is leaving.

@@ -121,7 +121,7 @@ async def _refuse_if_any_answers(known: CandidateState) -> None:
         try:
             async with asyncio.timeout(_ANSWER_S):
                 _, writer = await asyncio.open_connection(address.host, address.port)
-        except (OSError, TimeoutError):
+        except OSError, TimeoutError:
             continue
         writer.close()
         raise ConfigError(

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import signal
 from typing import NamedTuple
 
 from ssgovern.cli.demo.stage import Stage, verified, wait_for
 from ssgovern.cli.demo.steps import print_result
 from ssgovern.model import DEFAULT_NAMESPACE
-from ssgovern.runtime.tasks import TaskGroup
 
 _TEAPOT, _GIFT_BOX = 3, 4
 
@@ -67,7 +67,7 @@ async def _killed_process(stage: Stage, before: _Books) -> None:
     print_result(f"kill -STOP {payments.pid}   # pause payments, so that the order cannot finish")
     payments.send(signal.SIGSTOP)
     try:
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             tasks.create_task(stage.shoppers.visit("POST", f"/checkout/{_TEAPOT}", "ann"))
             await wait_for("the teapot to leave the stock", is_taken)
             print_result(f"kill -9 {orders.pid}      # the teapot is reserved, but not billed")

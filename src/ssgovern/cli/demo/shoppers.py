@@ -13,8 +13,6 @@ from typing import NoReturn
 
 import httpx
 
-from ssgovern.runtime.tasks import TaskGroup
-
 FAILED = "failed"
 LIMITED = "limited"
 
@@ -76,14 +74,14 @@ class Shoppers:
             for user in waiting:
                 visits.append(await self.visit(method, path, user, field))  # noqa: PERF401 - shared
 
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for _ in range(at_once):
                 tasks.create_task(send())
         return visits
 
     async def keep_coming(self) -> None:
         """Send steady traffic, about five pages and three orders a second, until cancelled."""
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for may_buy in self._may_buy:
                 tasks.create_task(self._browse(may_buy))
 

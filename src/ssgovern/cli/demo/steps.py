@@ -26,7 +26,6 @@ from ssgovern.cli.interrupt import stop_requested
 from ssgovern.cli.output import Cell, print_table, toned
 from ssgovern.cli.services.formatting import print_instances
 from ssgovern.errors import ConfigError
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.registry import Registry, connect
 
 HOST = "127.0.0.1"
@@ -99,7 +98,7 @@ class Demonstration(ABC):
 
     async def _stop(self) -> None:
         for children in (self._services, self._nodes):
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 for child in children:
                     tasks.create_task(child.stop())
 
@@ -127,7 +126,7 @@ class Demonstration(ABC):
         for line in self._suggestions():
             click.echo(f"    {line}")
         print_result("Ctrl-C stops everything.")
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for child in (*self._nodes, *self._services):
                 if child.is_alive:
                     tasks.create_task(_report_end(child))
@@ -244,7 +243,7 @@ def free_ports(wanted: int | None, count: int) -> list[int]:
             try:
                 # Keep all sockets open, so that the OS cannot return a port twice.
                 return [_bound(probes.enter_context(socket.socket()), port) for port in numbers]
-            except (OSError, OverflowError):
+            except OSError, OverflowError:
                 continue
     raise ConfigError(
         f"port {wanted} is in use, or one of the {count - 1} further node ports; choose another "
@@ -262,7 +261,7 @@ def console_port(port: int, others: Sequence[int] = ()) -> int:
     with socket.socket() as probe:
         try:
             return _bound(probe, port + 1)
-        except (OSError, OverflowError):
+        except OSError, OverflowError:
             return 0
 
 

@@ -23,7 +23,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import instance_id
 from ssgovern.model.hosts import is_any, is_loopback
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.addresses import parse_addresses
 from ssgovern.sdk.client.connecting.tls import dialler_of
 from ssgovern.sdk.client.registry import Registry
@@ -106,7 +105,7 @@ class Reached(NamedTuple):
 
 async def reach_all(target: Target, addresses: Iterable[str]) -> list[Reached]:
     """Connect to all addresses concurrently."""
-    async with TaskGroup() as group:
+    async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(_reach(target, each)) for each in addresses]
     return [task.result() for task in tasks]
 
@@ -221,7 +220,7 @@ async def check_other_ports(status: ClusterStatus, facts: Facts) -> list[Finding
     """Check the HTTP port and the ports for other registries' clients, on every node."""
     hosts = {node.node_id: host_of(node.address) for node in status.nodes if node.address}
     tasks: dict[str, dict[int, asyncio.Task[str]]] = {}
-    async with TaskGroup() as group:
+    async with asyncio.TaskGroup() as group:
         for node in facts.keys() & hosts.keys():
             for name, host, port in _ports(facts[node].settings.items(), hosts[node]):
                 probe = why_no_dns if name == _DNS_UDP else why_closed

@@ -5,6 +5,7 @@ The exception is a check that could only give advice.
 
 from __future__ import annotations
 
+import asyncio
 import time
 from collections import Counter
 from collections.abc import AsyncIterator
@@ -20,7 +21,6 @@ from ssgovern.cli.options import Target
 from ssgovern.components import with_component
 from ssgovern.errors import PermissionDeniedError, SsGovernError, UnsupportedTypeError
 from ssgovern.limits import AUDIT_PAGE_MAX
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.credentials import token_of
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.client.operating.audit import audit_page
@@ -127,7 +127,7 @@ async def _check_contents(
         c.name or "registry": check
         for c, check in with_component(CommandComponents, lambda c: c.doctor)
     }
-    async with TaskGroup() as group:
+    async with asyncio.TaskGroup() as group:
         tasks = [group.create_task(_run(name, check, visit)) for name, check in checks.items()]
     findings = [finding for task in tasks for finding in task.result()]
     if len(names) > _NAMESPACES_MAX:

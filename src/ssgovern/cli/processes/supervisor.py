@@ -203,7 +203,7 @@ class ProcessSupervisor:
     def _receive(self, node: NodeProcessHandle, channel: Connection[Any, Any]) -> None:
         try:
             message = channel.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self._on_exit(node, node.reap())
             return
         if isinstance(message, NodeReady):

@@ -73,6 +73,6 @@ async def naming_group(target: Target, registry: Registry, service: str) -> Asyn
     """Name the group to use if a write finds nothing, or is denied."""
     try:
         yield
-    except (NotFoundError, PermissionDeniedError):
+    except NotFoundError, PermissionDeniedError:
         await print_group_advice(target, registry, service)
         raise

@@ -28,10 +28,10 @@ async def print_other_ports(
     try:
         async with asyncio.timeout(target.hint_timeout_s):
             found = await _other_ports(registry, key, instance_id)
-    except (InvalidArgumentError, PermissionDeniedError):
+    except InvalidArgumentError, PermissionDeniedError:
         # The change itself reports a wrong name, and needs no right to read.
         return
-    except (SsGovernError, TimeoutError):
+    except SsGovernError, TimeoutError:
         click.echo(f"warning: could not check whether {service} has a Dubbo port too", err=True)
         return
     state, flag = ("out of", "--enable") if is_enabled else ("in", "--disable")

@@ -41,7 +41,6 @@ from ssgovern.collector.alarms import holding, noticing, watching
 from ssgovern.collector.alarms.watching import AlarmRules
 from ssgovern.errors import SsGovernError
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.configuration import limits as config_limits
 
 log = logging.getLogger("ssgovern.alarms")
@@ -181,7 +180,7 @@ class AlarmEvaluator:
         outbox.apply_silences(ledger, await self._cluster.silences(), self._cluster.wall_ms())
         batches = outbox.claim(ledger, self._cluster.wall_ms())
         await self._claim(ledger, batches)
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._send(ledger, batches))
             tasks.create_task(self._change_switches(ledger))
         await self._maybe_write(ledger)
@@ -329,7 +328,7 @@ class AlarmEvaluator:
             if result.outcome != "sent":
                 log.warning("a message to %r failed: %s", name, result.error)
 
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for name in batches:
                 tasks.create_task(attempt(name))
         self._settle(ledger, results)

@@ -18,7 +18,6 @@ from ssgovern.collector.federation import Federation
 from ssgovern.collector.membership import CollectorMembership
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.configuration.namespaces import namespace_names
 
 log = logging.getLogger("ssgovern.alarms")
@@ -48,7 +47,7 @@ class CollectorAlarms:
         cluster = RealAlarmCluster(membership.registry, federation.ask, runtime.wall_ms)
         incarnation = runtime.random_bytes(8).hex()
         try:
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._follow_console(cluster), name="console address")
                 await AlarmEvaluator(membership.own.id, incarnation, cluster, self._sender).run()
         finally:

@@ -22,7 +22,7 @@ def with_valid_texts(kind: type[Message], body: bytes) -> bytes:
     """Return a message with its texts decoded leniently; unchanged if it has other faults."""
     try:
         return _Repair().of(kind.DESCRIPTOR, body, 0)  # type: ignore[arg-type]
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         return body
 
 

@@ -91,7 +91,7 @@ def span_columns(tables: Iterable[SpanTable]) -> list[Column]:
         return []
     *shared, packed, names, encodings = zip(*runs, strict=True)
     numbers, each_index = b"".join(packed), map(_pack_index, range(len(runs)))
-    indexes = memoryview(b"".join(map(mul, each_index, map(len, names)))).cast("q")
+    indexes = memoryview(b"".join(map(mul, each_index, map(len, names), strict=False))).cast("q")
     emitters, kinds, failed, peers, routes, lanes = (IndexedColumn(one, indexes) for one in shared)
     return [
         *(column_of(numbers, each) for each in (START, TRACE_HI, TRACE_LO, SPAN, PARENT)),

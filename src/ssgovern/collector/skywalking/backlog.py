@@ -18,7 +18,6 @@ from ssgovern.collector.skywalking.agents import AgentName, ReportingAgent
 from ssgovern.collector.skywalking.registrations import RegistryCopy
 from ssgovern.collector.skywalking.translation import request_of
 from ssgovern.errors import OverloadedError, SsGovernError, UnavailableError
-from ssgovern.runtime.tasks import TaskGroup
 
 ITEMS: dict[Signal, str] = {"traces": "spans", "logs": "logs", "metrics": "samples"}
 """The name under which the lost items of each signal are counted."""
@@ -72,7 +71,7 @@ class AgentBacklog:
 
     async def flush(self) -> None:
         """Return when every message that was added before has been stored or counted as lost."""
-        async with self._flushing, TaskGroup() as stores:
+        async with self._flushing, asyncio.TaskGroup() as stores:
             waiting, self._waiting, self._waiting_bytes = self._waiting, {}, 0
             await self._registrations.prepare({name.namespace for name, _, _ in waiting})
             for (name, signal, sender), requests in waiting.items():

@@ -171,7 +171,7 @@ class SkyWalkingPort(grpc.GenericRpcHandler):
         try:
             _check_size(len(message), limits.MESSAGE_BYTES_MAX)
             read(call, message)
-        except (InvalidArgumentError, LimitExceededError):
+        except InvalidArgumentError, LimitExceededError:
             self._lose_request("invalid")
 
     def _lose_request(self, why: str) -> None:

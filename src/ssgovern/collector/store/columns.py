@@ -120,7 +120,7 @@ class ColumnBatch:
             _field(position, kind, is_indexed=isinstance(column, IndexedColumn))
             for position, (kind, column) in enumerate(zip(types, columns, strict=True))
         ])  # fmt: skip
-        self._arrays = list(map(self._column, types, columns))
+        self._arrays = list(map(self._column, types, columns, strict=False))
         self._children, self._no_nulls = _pointers(self._arrays), (c_char_p * 1)()
         self._schemas: list[ArrowSchema] = []
         self._exports: list[ArrowArray] = []

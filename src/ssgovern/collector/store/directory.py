@@ -59,7 +59,7 @@ class CollectorDirectory:
             found = json.loads(file.read_bytes())
             version, id_ = int(found["format"]), str(found["id"])
             self.budget_bytes = max(int(found.get("disk_bytes", 0)), 0)
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise ConfigError(f"{file} is damaged: delete it to get a new identity") from None
         if version == 1:
             self._write_identity(id_, 0)

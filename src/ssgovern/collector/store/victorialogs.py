@@ -253,7 +253,7 @@ class VictoriaRecords:
             raise UnavailableError(f"VictoriaLogs at {reply.why}")
         try:
             return [read(json.loads(line)) for line in reply.body.split(b"\n") if line]
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError, struct.error):
+        except ValueError, KeyError, TypeError, AttributeError, RecursionError, struct.error:
             raise UnavailableError(
                 f"the answer of {self._remote.url} is not understood: is it VictoriaLogs?"
             ) from None

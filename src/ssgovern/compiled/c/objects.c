@@ -83,7 +83,7 @@ PyObject *new_instance(const Class *class, PyObject *const *values, size_t count
 }
 
 PyObject *new_tuple(PyObject *type, PyObject *const *values, size_t count) {
-    // Since Python 3.14 a tuple caches its hash, which only `tuple.__new__` can initialize.
+    // A tuple caches its hash, which only `tuple.__new__` can initialize.
     bool is_direct = Py_Version < 0x030E0000;
     OWNED items = is_direct ? PyType_GenericAlloc((PyTypeObject *)type, (Py_ssize_t)count)
                             : PyTuple_New((Py_ssize_t)count);

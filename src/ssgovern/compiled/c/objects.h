@@ -9,6 +9,7 @@
 //   `is_` and `as_` functions only answer a question, and never set one.
 #pragma once
 
+// In later versions of the stable ABI, each change of a reference count is a function call.
 #define Py_LIMITED_API 0x030B0000
 #define PY_SSIZE_T_CLEAN
 #include <Python.h>

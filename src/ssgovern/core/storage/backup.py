@@ -96,7 +96,7 @@ def _begins_backup(disk: Disk, name: str, backup_id: bytes) -> bool:
         fields = decode_envelope(
             header, _MAGIC, FORMAT_VERSION, _HEADER.size, name=name, shard=None, oldest=0
         )
-    except (SsGovernError, FileNotFoundError):
+    except SsGovernError, FileNotFoundError:
         return False
     return fields == _HEADER.pack(backup_id)
 

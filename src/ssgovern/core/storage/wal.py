@@ -247,7 +247,7 @@ class Wal:
         except StorageFailedError as failure:
             self._failure = failure
             raise
-        except (DiskFullError, LimitExceededError):
+        except DiskFullError, LimitExceededError:
             self._busy = False
             raise
         self._busy = False

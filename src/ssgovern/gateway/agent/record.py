@@ -56,7 +56,7 @@ async def remove_record(context: AgentContext, id_: str) -> None:
     try:
         service = gateway_records(*context.key[1:])
         await context.registry.deregister(service, id_, group=GATEWAYS_GROUP, timeout=_REMOVE_S)
-    except (NotFoundError, PermissionDeniedError):
+    except NotFoundError, PermissionDeniedError:
         # A gateway that checks no keys, or lacks the right, has no record.
         return
     except SsGovernError as error:

@@ -117,7 +117,7 @@ class SidecarLayout(_Unprepared):
                 request = await _FirstCall().read(reader)
                 writer.write(await self._answer(steering, request))
                 await writer.drain()
-            except (OSError, httptools.HttpParserError):
+            except OSError, httptools.HttpParserError:
                 pass  # Envoy answers its client with 503.
             finally:
                 writer.close()

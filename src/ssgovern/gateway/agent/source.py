@@ -16,7 +16,7 @@ from typing import Literal, NamedTuple
 from ssgovern.gateway.agent.hosts import HostNames
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.model.topics import UNVERSIONED, Usage
-from ssgovern.runtime.tasks import TaskGroup, cancelled
+from ssgovern.runtime.tasks import cancelled
 from ssgovern.sdk.calls.subscriptions.follower import RESUBSCRIBE_S
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.calls.subscriptions.pairing import RulePairing
@@ -124,7 +124,7 @@ class ServiceSource:
     async def run(self) -> None:
         """Follow until cancelled."""
         try:
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._start_rules())
                 if self._form == "own":
                     await self._feed.has_arrived.wait()

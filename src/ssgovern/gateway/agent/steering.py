@@ -28,7 +28,6 @@ from ssgovern.gateway.limiting import SharedLimitService
 from ssgovern.gateway.xds.resources import Json, ResourceKey, Resources, keyed
 from ssgovern.gateway.xds.server import AdsServer
 from ssgovern.model import Instance
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.calls.warnings import standing_in
 from ssgovern.sdk.rules.language.model import NO_RULES, RuleSet
 
@@ -96,7 +95,7 @@ class Steering:
         self._layout = layout
         self._limits = limits
         self._is_adopted = is_adopted
-        self._tasks = TaskGroup()
+        self._tasks = asyncio.TaskGroup()
         self._followed: dict[str, _Followed] = {}
         self._own: _Followed | None = None
         self._coming: ServiceState | None = None

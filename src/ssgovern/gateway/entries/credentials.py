@@ -23,7 +23,6 @@ from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
 
 from ssgovern.errors import InvalidArgumentError
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.rules.language.model import JwtCheck, RuleSet
 from ssgovern.transport.outgoing_http import send_request
 
@@ -100,7 +99,7 @@ def _usable(text: str | bytes, name: str, *, allows_secrets: bool) -> KeySet:
 
     try:
         keys = list(filter(is_usable, json.loads(text)["keys"]))
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         return KeySet("", f'{name} is no key set of the form {{"keys": [...]}}')
     if not keys:
         return KeySet("", f"{name} has no key that can check a signature")
@@ -146,7 +145,7 @@ class CredentialWatcher:
     async def run(self) -> None:
         """Call `on_change` after each change of `current`, until cancelled."""
         loop = asyncio.get_running_loop()
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             while True:
                 self._wake.clear()
                 for source, due_s in self._due_s.items():

@@ -84,7 +84,7 @@ def read_query(packet: bytes) -> DnsQuery | None:
         type_, class_ = _QUESTION.unpack_from(packet, name_end)
         end = name_end + _QUESTION.size
         udp_bytes, version = _edns(packet, end) if additional else (0, 0)
-    except (ValueError, IndexError, struct.error):
+    except ValueError, IndexError, struct.error:
         return DnsQuery(id_, flags, fault=Rcode.FORMERR)
     fault = Rcode.NOERROR
     if version:

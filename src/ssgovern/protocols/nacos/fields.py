@@ -67,7 +67,7 @@ class Fields:
             return default
         try:
             number = float(value) if isinstance(value, str | int | float) else math.nan
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             number = math.nan
         if not math.isfinite(number):
             raise _invalid(name, "a number")

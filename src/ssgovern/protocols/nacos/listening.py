@@ -63,7 +63,7 @@ async def changed_items(
                 changed.append(item)
             else:
                 items.followers.on_received(client, item.key, version)
-        except (PermissionDeniedError, CacheFullError):
+        except PermissionDeniedError, CacheFullError:
             # Skip a secret item that the client may not read. The client gets this error when it
             # tries to read the item. The same holds for a derived item whose sources do not fit.
             continue

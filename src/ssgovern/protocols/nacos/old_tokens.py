@@ -98,7 +98,7 @@ class TokenKey:
         try:
             fields = json.loads(content)
             return cls(bytes.fromhex(fields["secret"]), *(int(fields[name]) for name in _TIMES))
-        except (ValueError, KeyError, TypeError, OverflowError):
+        except ValueError, KeyError, TypeError, OverflowError:
             raise ValueError(f"the item {KEY_ITEM} is damaged: delete it") from None
 
 

@@ -18,7 +18,6 @@ from ssgovern.protocols.seata.participants import Participants
 from ssgovern.protocols.seata.requests import ClientRequests, SeataClient, fitted, refusal
 from ssgovern.protocols.seata.settings import SeataSettings
 from ssgovern.protocols.seata.wire import FrameKind, Type
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.ids import BEGIN, NO_ADDRESS, SERVE
 from ssgovern.sdk.transactions.validation import check_resource
@@ -232,7 +231,7 @@ class SeataConnection(TcpConnection):
     async def _serve_together(self, number: int, requests: list[wire.Request]) -> bytes:
         # All responses leave together, so a join that waited for a lock would delay the others.
         may_wait = len(requests) == 1
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             each = [tasks.create_task(self._answer(one, may_wait=may_wait)) for one in requests]
         response = wire.merged_response([task.result() for task in each])
         return wire.frame(FrameKind.RESPONSE, number, response)

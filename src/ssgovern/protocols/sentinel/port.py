@@ -95,7 +95,7 @@ class HeartbeatHandler:
 
     async def _candidates(
         self, application: str
-    ) -> AsyncGenerator[tuple[ServiceKey, Sequence[Instance]], None]:
+    ) -> AsyncGenerator[tuple[ServiceKey, Sequence[Instance]]]:
         """Yield the services that an application may be, those of the default groups first.
 
         Figures have no group, so a namesake may not add to those of the default group's service.

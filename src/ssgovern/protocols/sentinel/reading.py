@@ -21,7 +21,6 @@ from ssgovern.model.hosts import Address
 from ssgovern.protocols.sentinel import limits
 from ssgovern.protocols.sentinel.delivery import IntervalDelivery
 from ssgovern.protocols.sentinel.figures import IntervalFigures
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.wire.codec import decode
 from ssgovern.wire.pb import telemetry_pb2 as pb
@@ -98,7 +97,7 @@ class FigureReader:
 
     async def run(self) -> None:
         """Read the processes until cancelled."""
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             while await self._woken.wait():
                 self._woken.clear()
                 while self._due:

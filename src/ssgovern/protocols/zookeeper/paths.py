@@ -103,7 +103,7 @@ class Layout:
                 return self._in_services(*path[len(self.services) + 1 :].split("/"))
             if path.startswith(f"{self.dubbo}/") and path != f"{self.dubbo}/config":
                 return self._in_dubbo(*path[len(self.dubbo) + 1 :].split("/"))
-        except (InvalidArgumentError, LimitExceededError):
+        except InvalidArgumentError, LimitExceededError:
             return None
         return FixedFolder(self._fixed[path]) if path in self._fixed else None
 

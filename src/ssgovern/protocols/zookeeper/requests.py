@@ -109,7 +109,7 @@ class TreeRequests:
             case Op.ADD_WATCH:
                 try:
                     await self._add_watch(caller, path, _LASTING_KINDS.get(reader.int32()))
-                except (RequestRefusedError, PermissionDeniedError, LimitExceededError):
+                except RequestRefusedError, PermissionDeniedError, LimitExceededError:
                     await asyncio.sleep(zookeeper_limits.REFUSED_WATCH_PAUSE_MS / 1000.0)
                     raise
                 return wire.INT.pack(Code.OK)

@@ -19,7 +19,6 @@ from functools import partial
 from weakref import WeakKeyDictionary
 
 from ssgovern.errors import ClosedError, SsGovernError
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.runtime.threads import NativeThread, wait_for
 from ssgovern.sdk.blocking.thread import CLOSE_TIMEOUT_S, LoopThread
 from ssgovern.sdk.client.registry import Registry
@@ -128,7 +127,7 @@ class ProcessConnection:
             followers += value._resume(partial(source_of, self.client))
 
         async def catch_up() -> None:
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 for follower in followers:
                     tasks.create_task(follower.catch_up())
             self._caught_up.set()

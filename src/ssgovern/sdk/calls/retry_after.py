@@ -20,5 +20,5 @@ def retry_after_s(header: str, wall_s: float) -> float:
     date = parsedate_tz(header)
     try:
         return 0.0 if date is None else max(0.0, mktime_tz(date) - wall_s)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0

@@ -38,7 +38,7 @@ def whole(name: str, value: object) -> int:
             return int(value)
         if not isinstance(value, bool):
             return operator.index(value)  # type: ignore[arg-type]
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         pass
     raise _refusal(name, value, "it has to be a whole number")
 
@@ -58,7 +58,7 @@ def number(name: str, value: object) -> float:
     try:
         if not isinstance(value, bool | bytes | bytearray):
             return float(value)  # type: ignore[arg-type]
-    except (TypeError, ValueError, OverflowError):
+    except TypeError, ValueError, OverflowError:
         pass
     raise _refusal(name, value, "it has to be a number")
 

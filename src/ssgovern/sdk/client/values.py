@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
-from typing import TYPE_CHECKING, Generic, Protocol, TypeVar
+from typing import Generic, Protocol, TypeVar
 
 from ssgovern.model import Instance, LogPosition, ServiceKey
 
@@ -17,14 +17,8 @@ class TopicDocument(Protocol):
         """Unique within the topic."""
 
 
-if TYPE_CHECKING:
-    # With this default, a plain `Change` or `Watch` is that of a service. `typing` accepts defaults
-    # only from Python 3.13.
-    import typing_extensions
-
-    D = typing_extensions.TypeVar("D", bound=TopicDocument, default=Instance)
-else:
-    D = TypeVar("D")
+D = TypeVar("D", bound=TopicDocument, default=Instance)
+"""With this default, a plain `Change` or `Watch` is that of a service."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -24,7 +24,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import home_of
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.configuration.documents import release_from_wire
 from ssgovern.sdk.configuration.drafts import about_item
@@ -201,6 +200,6 @@ async def _errors_of(calls: Iterable[Awaitable[None]]) -> list[SsGovernError | N
             return error
         return None
 
-    async with TaskGroup() as tasks:
+    async with asyncio.TaskGroup() as tasks:
         running = [tasks.create_task(error_of(call)) for call in calls]
     return [task.result() for task in running]

@@ -7,8 +7,8 @@ from importlib import import_module
 from types import ModuleType
 
 MINIMUMS = {
-    "aiohttp": ("aiohttp", "3.12.2"),
-    "grpc": ("grpcio", "1.59.0"),
+    "aiohttp": ("aiohttp", "3.14.4"),
+    "grpc": ("grpcio", "1.84.0"),
     "httpx": ("httpx", "0.25.2"),
     "httpx2": ("httpx2", "2.0.0"),
     "requests": ("requests", "2.30.0"),

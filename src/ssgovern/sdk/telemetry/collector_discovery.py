@@ -112,7 +112,7 @@ async def _accepts(host: str, port: int) -> bool:
     connecting = asyncio.get_running_loop().create_connection(asyncio.Protocol, host, port)
     try:
         transport, _ = await asyncio.wait_for(connecting, _CONNECT_S)
-    except (OSError, OverflowError):
+    except OSError, OverflowError:
         return False
     transport.close()
     return True

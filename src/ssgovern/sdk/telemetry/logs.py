@@ -119,7 +119,7 @@ class LogTap:
             try:
                 accepted: object = wrapped(handler, record)
                 if accepted:
-                    # From Python 3.12, a filter may return a masked copy.
+                    # A filter may return a masked copy.
                     shown = accepted if isinstance(accepted, logging.LogRecord) else record
                     self._guarded(written.add, handler, shown)
             finally:

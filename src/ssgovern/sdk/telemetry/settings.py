@@ -72,7 +72,7 @@ def read_settings(given: Mapping[str, object]) -> SettingChanges:
         read, expected = _READERS[name]
         try:
             changes[name] = read(str(value).strip().strip("\"'").lower())
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             message = f"{name} is {str(value)[:40]!r}: use {expected}"
             raise InvalidArgumentError(message, field=name) from None
     return changes

@@ -20,7 +20,6 @@ from ssgovern.errors import (
     in_doubt,
 )
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.transactions import barrier, context, validation
@@ -285,7 +284,7 @@ class Initiator:
 
     async def _those_ended(self, ids: list[str], resource: str) -> list[str]:
         try:
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 asked = [
                     tasks.create_task(self._coordinator.status(each, resource=resource))
                     for each in ids

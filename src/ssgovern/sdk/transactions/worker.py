@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable, Iterable
 
 from ssgovern.errors import ClosedError, Retry, SsGovernError
 from ssgovern.model import NodeId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes
 from ssgovern.sdk.transactions import limits, validation
@@ -105,7 +104,7 @@ class Worker:
         """Serve until cancelled, or until the client is closed. Waits for the first `offer`."""
         await self._has_offers.wait()
         try:
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 while not self._client.is_closed:
                     self._follow_nodes(tasks)
                     await asyncio.sleep(_AGAIN_S if self._nodes else 0.05)
@@ -123,7 +122,7 @@ class Worker:
         request = pb.TakeRequest(worker=self._id)
         await self._client.ask_node(work.node, "take", request, pb.TakeResponse, timeout=_LEAVE_S)
 
-    def _follow_nodes(self, tasks: TaskGroup) -> None:
+    def _follow_nodes(self, tasks: asyncio.TaskGroup) -> None:
         live = self._client.live_nodes()
         for node in live:
             if node not in self._nodes:
@@ -136,7 +135,7 @@ class Worker:
             work.may_poll.set()
             work.has_answers.set()
 
-    async def _keep_polling(self, work: _NodeWork, tasks: TaskGroup) -> None:
+    async def _keep_polling(self, work: _NodeWork, tasks: asyncio.TaskGroup) -> None:
         polls = 0
 
         async def poll(number: int) -> None:
@@ -157,7 +156,7 @@ class Worker:
                 tasks.create_task(poll(polls), name="take")
             await work.may_poll.wait()
 
-    async def _poll(self, work: _NodeWork, tasks: TaskGroup) -> None:
+    async def _poll(self, work: _NodeWork, tasks: asyncio.TaskGroup) -> None:
         room = max(self.room - work.handling, 1)
         request = pb.TakeRequest(
             worker=self._id, offers=self._offers, room=room, wait_ms=_POLL_MS, taken=self._taken()

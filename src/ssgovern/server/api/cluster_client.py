@@ -18,7 +18,6 @@ from google.protobuf.message import Message
 from ssgovern import limits
 from ssgovern.errors import ShuttingDownError, SsGovernError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId, check_name
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.session import ClientSession
 from ssgovern.sdk.client.following.view import DocumentView, PositionView, TopicView, view_of
 from ssgovern.sdk.client.following.watch import Target
@@ -161,7 +160,7 @@ class ClusterClient:
     async def close(self) -> None:
         """Close all clients. Safe to call if they were never opened."""
         self._closed = True
-        async with self._opening, TaskGroup() as tasks:
+        async with self._opening, asyncio.TaskGroup() as tasks:
             for client in (self._registry, *self._followers.values(), self._relay):
                 if client is not None:
                     tasks.create_task(client.close())

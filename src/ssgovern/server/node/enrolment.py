@@ -19,7 +19,6 @@ from contextlib import asynccontextmanager, suppress
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId
 from ssgovern.runtime import Disk, Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.credentials import ChallengeResponder
 from ssgovern.sdk.client.connecting.tls import Tls
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
@@ -102,7 +101,7 @@ class Enrolment:
         node_id = await self.first_id()
         while not self._stop.is_set():
             self.node = new_node(with_id(config, node_id))
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 rejection = tasks.create_task(self._stop_if_rejected(self.node))
                 await self.node.run()
                 if rejection.cancel() or not rejection.result():

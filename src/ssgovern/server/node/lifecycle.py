@@ -23,7 +23,6 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from ssgovern.errors import ConfigError
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import Address
@@ -103,7 +102,7 @@ Run = Callable[[RunContext[Any, Any]], AbstractAsyncContextManager[None]]
 class Lifecycle:
     """Takes the capabilities of one node through their `run`, each in a task of its own."""
 
-    def __init__(self, group: TaskGroup) -> None:
+    def __init__(self, group: asyncio.TaskGroup) -> None:
         self._group = group
         self._runs: dict[str, _SteppedRun] = {}
         self._tasks: list[asyncio.Task[None]] = []

@@ -35,7 +35,6 @@ from ssgovern.model import (
 )
 from ssgovern.model.hosts import parse_address
 from ssgovern.runtime import Disk, Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.credentials import ChallengeResponder
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.sdk.client.registry import Registry, connect
@@ -138,7 +137,7 @@ class Membership(Protocol):
     def seems_unreachable(self) -> bool:
         """Whether this node's own network seems to be at fault, so that it will soon withdraw."""
 
-    async def attach(self, group: TaskGroup, host: ShardHost, server: NativeServer) -> None:
+    async def attach(self, group: asyncio.TaskGroup, host: ShardHost, server: NativeServer) -> None:
         """Prepare for connections. Called after the shard host starts, before the node listens."""
 
     def start(self, address: Address) -> None:
@@ -660,7 +659,7 @@ class Node:
     # --- serving ---------------------------------------------------------------------------
 
     async def _serve(self, entries_found: int) -> None:
-        async with TaskGroup() as group:
+        async with asyncio.TaskGroup() as group:
             lifecycle = await self._begin_capabilities(group)
             group.create_task(self.host.run_log(), name="log")
             tasks = [group.create_task(self.host.run(), name="shards")]
@@ -712,7 +711,7 @@ class Node:
             snapshots.cancel()
             log.info("stopped: all that was acknowledged is on disk")
 
-    async def _begin_capabilities(self, group: TaskGroup) -> Lifecycle:
+    async def _begin_capabilities(self, group: asyncio.TaskGroup) -> Lifecycle:
         config, lifecycle = self._config, Lifecycle(group)
         for name, capability in installed(NodeComponents).items():
             settings = config.section(name) if capability.settings else None
@@ -885,7 +884,7 @@ class Node:
 
     async def run_access(self) -> None:
         """Process access changes and write the audit log until cancelled."""
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._audit_log.run(), name="audit")
             await self.access_commands.run()
 

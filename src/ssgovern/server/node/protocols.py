@@ -18,7 +18,6 @@ from ssgovern.model import ServiceKey
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.listing import list_services
 from ssgovern.server.api.foreign.callers import Callers
 from ssgovern.server.api.foreign.context import PortTls, ProtocolContext
@@ -66,7 +65,7 @@ async def serving(
     keys = TicketKeys(node.root, runtime, lambda: node.secrets.accepted)
     await keys.refresh()
     node.admission.queue_delays.append(node.access_commands.passwords.delay_s)
-    async with TaskGroup() as tasks, AsyncExitStack() as running:
+    async with asyncio.TaskGroup() as tasks, AsyncExitStack() as running:
 
         def start(work: Coroutine[None, None, None], name: str) -> None:
             running.callback(tasks.create_task(work, name=name).cancel)

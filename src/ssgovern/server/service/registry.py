@@ -504,7 +504,7 @@ class RegistryService:
             except ShardMovedError:
                 self._pending_ends.drop(shard)
                 continue
-            except (ShardUnavailableError, OverloadedError):
+            except ShardUnavailableError, OverloadedError:
                 continue
             share = max(1, limits.ENDS_RETRIED_MAX // len(shards))
             for session_id, reason in self._pending_ends.take(shard, share):
@@ -596,7 +596,7 @@ class RegistryService:
             self.placement.check_write(shard)
         except ShardMovedError:
             return False
-        except (ShardUnavailableError, OverloadedError):
+        except ShardUnavailableError, OverloadedError:
             self._pending_ends.add(session_id, shard, reason)
             return False
         return self._has_room_to_end(session_id, shard, reason)
@@ -628,7 +628,7 @@ class RegistryService:
         for shard in list(self._ending_instances):
             try:
                 self.placement.check_write(shard)
-            except (ShardMovedError, ShardUnavailableError):
+            except ShardMovedError, ShardUnavailableError:
                 del self._ending_instances[shard]
             except OverloadedError:
                 continue

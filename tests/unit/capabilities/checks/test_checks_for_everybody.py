@@ -31,7 +31,7 @@ class Application:
         try:
             self.requests.append(await reader.readuntil(b"\r\n\r\n"))
             writer.write(b"HTTP/1.1 %d PRIVATE\r\nContent-Length: 7\r\n\r\nPRIVATE" % self.status)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             self.requests.append(b"")
         finally:
             writer.close()

@@ -60,7 +60,7 @@ def test_a_client_says_that_it_belongs_to_another_loop() -> None:
 
     async def first() -> ssgovern.Registry:
         server, port = await serve(FakeNode())
-        # From Python 3.12 on, `async with` would wait for the client to disconnect.
+        # `async with` would wait for the client to disconnect.
         with closing(server):
             client = ssgovern.connect(f"127.0.0.1:{port}")
             await client.open()

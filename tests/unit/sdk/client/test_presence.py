@@ -180,4 +180,4 @@ def test_a_program_learns_that_it_is_disabled(
 
     Stage().play(program)
     assert len(said) == len(endings)
-    assert all(map(str.endswith, said, endings))
+    assert all(map(str.endswith, said, endings, strict=False))

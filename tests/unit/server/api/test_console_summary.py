@@ -12,7 +12,6 @@ from support.web import FarNodes, Site, in_loop
 from ssgovern import limits
 from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, ServiceKey, shard_of
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.audit import AuditPage
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.http.console.query_cache import Instances, QueryCache
@@ -110,7 +109,7 @@ def test_concurrent_pages_share_one_query() -> None:
 
     async def ask() -> None:
         queries = QueryCache(cast("ClusterClient", nodes))
-        async with TaskGroup() as pages:
+        async with asyncio.TaskGroup() as pages:
             for _ in range(10):
                 pages.create_task(queries.audit("", "", 0))
 

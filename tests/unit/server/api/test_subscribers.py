@@ -179,7 +179,7 @@ def test_too_many_services_at_once_close_the_connection() -> None:
 
 
 def test_reported_features_are_shared_but_not_interned() -> None:
-    """Clients choose the text, and Python 3.12 never frees an interned string."""
+    """Clients choose the text, so the cache must be bounded."""
     request = native_pb2.SubscribeRequest(service=key_to_wire(ORDERS), features="route made-up")
 
     async def body(stage: Stage) -> None:

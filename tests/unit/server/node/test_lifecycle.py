@@ -12,7 +12,6 @@ from typing import Any
 import pytest
 
 from ssgovern.errors import ConfigError
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.config.topology import Address
 from ssgovern.server.node.lifecycle import Lifecycle, RunContext
 
@@ -47,7 +46,7 @@ async def live(steps: list[str], *names: str, joins: bool = True) -> None:
             steps.append(f"{context.name} closes")
 
     unused: list[Any] = [None] * 15
-    async with TaskGroup() as group:
+    async with asyncio.TaskGroup() as group:
         lifecycle = Lifecycle(group)
         for name in names:
             await lifecycle.begin(run, RunContext(name, *unused, lifecycle))

@@ -24,7 +24,6 @@ from ssgovern.cli.options import Target
 from ssgovern.errors import SsGovernError
 from ssgovern.protocols.nacos.names import NacosNames
 from ssgovern.runtime.real import RealRuntime
-from ssgovern.runtime.tasks import TaskGroup
 
 _REPORT_S, _FINISH_S, _MEMBERS_S = 5.0, 0.5, 3.0
 _ITEM_INTERVALS, _SERVER_INTERVALS = 2, 10
@@ -85,7 +84,7 @@ class NacosMove:
     async def run(self) -> None:
         """Copy and report until cancelled, or until the move is finished."""
         with unwrapped():
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 copying = tasks.create_task(self._copy())
                 while not await self._is_finished():
                     await asyncio.sleep(_FINISH_S)
@@ -106,7 +105,7 @@ class NacosMove:
             self._report = known
             self._in_step_ms = dict.fromkeys(self._in_step_ms, known.in_step_ms)
             cycle.planner.resumes_way_back = bool(known.stranded)
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for each in cycle.directions:
                 tasks.create_task(cycle.bridge.keep_alive(each, options.ttl / 4))
             # Only a bridge that has run before outlasts an outage at its start, to keep its copies.

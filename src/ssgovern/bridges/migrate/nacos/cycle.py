@@ -30,7 +30,6 @@ from ssgovern.bridges.migrate.nacos.their_instances import TheirInstances
 from ssgovern.bridges.migrate.nacos.values import PlacedInstance, as_placed
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import FAILURES, NameFilter, for_each, unwrapped
-from ssgovern.runtime.tasks import TaskGroup
 
 T = TypeVar("T")
 
@@ -90,7 +89,7 @@ class NacosCycle:
     async def _both(self, at_ours: Awaitable[None], at_nacos: Coroutine[Any, Any, T]) -> T:
         """Work at both sides at once, and return Nacos's result."""
         with unwrapped():
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 task, ended = tasks.create_task(at_nacos), asyncio.Event()
                 task.add_done_callback(lambda _: ended.set())
                 await at_ours

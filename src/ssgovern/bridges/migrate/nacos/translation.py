@@ -101,5 +101,5 @@ def nacos_item(data_id: str, row: Mapping[str, Any], beta: object = None) -> Ite
 def _addresses_in(rule: object) -> str:
     try:
         return text_in(object_in(json.loads(text_in(rule)), "beta release").get("expr"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise unexpected("beta release") from None

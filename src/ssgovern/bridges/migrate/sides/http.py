@@ -177,7 +177,7 @@ class OldRegistryHttp:
         """Return the JSON of a successful answer; raise OldRegistryError otherwise."""
         try:
             return json.loads(self.checked(answer).body)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             raise OldRegistryError(
                 f"the answer to {answer.request} is not JSON; check that this is {self._title}"
             ) from None
@@ -214,7 +214,7 @@ class OldRegistryHttp:
         )
         try:
             response = await self._transport.handle_async_request(request)
-        except (httpx.ReadError, httpx.RemoteProtocolError):
+        except httpx.ReadError, httpx.RemoteProtocolError:
             # The server may have closed an idle connection just as it was used again.
             response = await self._transport.handle_async_request(request)
         received = bytearray()

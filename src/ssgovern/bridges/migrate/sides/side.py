@@ -4,6 +4,7 @@ and from it.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -14,7 +15,6 @@ from ssgovern.bridges.migrate.copies import SideInstance
 from ssgovern.bridges.migrate.item_steps import OldItem
 from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.errors import SsGovernError
-from ssgovern.runtime.tasks import TaskGroup
 
 T = TypeVar("T")
 R = TypeVar("R")
@@ -125,7 +125,7 @@ async def for_each(
             except FAILURES as error:
                 failures.append(error)
 
-    async with TaskGroup() as tasks:
+    async with asyncio.TaskGroup() as tasks:
         for _ in range(at_once):
             tasks.create_task(work())
     if failures:

@@ -204,7 +204,7 @@ class Output:
             try:
                 write_file(path, content, secret=secret)
                 self._run(self._check)
-            except (OSError, click.ClickException):
+            except OSError, click.ClickException:
                 if before is not None:
                     write_file(path, before)
                 elif is_new:

@@ -46,7 +46,7 @@ async def _names(site: Site) -> NamespaceNames:
     try:
         directory: NamespaceDirectory = site.backend.services[CONFIG].namespaces
         cluster = site.backend.cluster_client
-    except (UnavailableError, ShuttingDownError):
+    except UnavailableError, ShuttingDownError:
         # The node is starting or stopping, which the page itself reports.
         return NamespaceNames()
     return await directory.recent(cluster)

@@ -195,7 +195,9 @@ class Transfers:
             key[:2] == (to_namespace, to_group or key.group) for key in versions
         ):
             raise InvalidArgumentError(say("copy_elsewhere"), field="ns")
-        copies = _placed(map(_unpacked, versions, versions.values()), to_namespace, to_group)
+        copies = _placed(
+            map(_unpacked, versions, versions.values(), strict=False), to_namespace, to_group
+        )
         return Batch(copies, GeneratedComment.COPIED(with_namespace_labels(place)), left_out)
 
     async def _of_place(

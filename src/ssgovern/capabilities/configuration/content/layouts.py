@@ -224,7 +224,7 @@ def _labels_of(about: Mapping[str, str]) -> dict[str, str]:
     if "labels" in about:
         try:
             return {name: str(value) for name, value in json.loads(about["labels"]).items()}
-        except (AttributeError, RecursionError, ValueError):
+        except AttributeError, RecursionError, ValueError:
             raise InvalidArgumentError(
                 f"{METADATA}: `labels` of {about['dataId']} is not a JSON object in a string"
             ) from None

@@ -154,7 +154,7 @@ class Repository:
 def _leads_to(parts: tuple[str, ...], pattern: tuple[str, ...]) -> bool:
     """Whether a folder matches a search path, or its beginning."""
     globs = (each.replace(_APPLICATION, "*") for each in pattern)
-    return len(parts) <= len(pattern) and all(map(fnmatchcase, parts, globs))
+    return len(parts) <= len(pattern) and all(map(fnmatchcase, parts, globs, strict=False))
 
 
 def _documents(name: str, content: bytes) -> list[SpringDocument]:

@@ -78,7 +78,7 @@ def codec_of(encoding: str) -> str:
     try:
         b"\0\0\0\0".decode(encoding)
         codec = codecs.lookup(encoding).name
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         codec = ""
     if not codec or codec in _ESCAPING:
         raise InvalidArgumentError(

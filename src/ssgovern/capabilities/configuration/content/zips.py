@@ -305,7 +305,7 @@ def _names_of(entries: Sequence[zipfile.ZipInfo], stated: str) -> list[str]:
     local = {
         each: each.filename.encode("cp437")
         for each in entries
-        # Python 3.12 and later replace `filename` if the entry has a second name in Unicode.
+        # `zipfile` replaces `filename` if the entry has a second name in Unicode.
         if not each.flag_bits & _IN_UTF8
         and each.filename == each.orig_filename
         and not each.filename.isascii()

@@ -6,6 +6,7 @@ side is reported as unknown, never as missing.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import NamedTuple
 
@@ -19,7 +20,6 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model.namespaces import NAMESPACES_GROUP
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.values import ConfigVersion
 
@@ -85,7 +85,7 @@ async def compare(
         raise LimitExceededError(KeyProblem.TOO_LARGE(mib=bytes_max >> 20), limit=bytes_max)
     found: list[ItemDifference] = []
     for batch in _batches(sizes):
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             reads = {
                 name: [tasks.create_task(_read(place, *name)) for place in (source, target)]
                 for name in batch

@@ -121,7 +121,9 @@ def _added(
         comma = "" if text[at - 1] == "," else ","
         return text[:at] + comma + (line_end + indent if has_lines else " ") + entry + text[at:]
     indents = [indent + "  " * level for level in range(len(keys))]
-    entry = f":{line_end}".join(map(str.__add__, indents, keys)) + value_at(indents[-1])
+    entry = f":{line_end}".join(map(str.__add__, indents, keys, strict=False)) + value_at(
+        indents[-1]
+    )
     at = len(text.rstrip()) if parent is None else target.end_before(parent.end_mark.index)
     at += len(re.split("[\r\n]", text[at:], maxsplit=1)[0])
     return text[:at] + line_end + entry + text[at:] if at else entry + line_end

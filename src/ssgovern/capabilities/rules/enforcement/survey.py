@@ -258,7 +258,7 @@ class RuleSurvey:
             return set()
         try:
             steering = read_canonical((await self._store.get(name)).compiled).document
-        except (NotFoundError, PermissionDeniedError):
+        except NotFoundError, PermissionDeniedError:
             return set()
         return overridden_routes(routes, steering) if steering else set()
 
@@ -436,7 +436,7 @@ class RuleSurvey:
             return [each for each in await self._following(item, sentinel.GROUP) if each.port]
         except PermissionDeniedError:
             return None
-        except (InvalidArgumentError, LimitExceededError):
+        except InvalidArgumentError, LimitExceededError:
             # A client may call itself something that no item can be named after.
             return ()
 

@@ -410,7 +410,7 @@ def _moment(text: str) -> datetime:
             return datetime.fromtimestamp(int(text) / 1000, UTC)
         if (moment := datetime.fromisoformat(text.partition("[")[0])).tzinfo:
             return moment.astimezone(UTC)
-    except (ValueError, OverflowError, OSError):
+    except ValueError, OverflowError, OSError:
         pass
     raise NotCarriedError(f"{text:.40} is no time with an offset")
 

@@ -99,7 +99,7 @@ def _settings_in(document: Any) -> list[tuple[_Path, str]]:
 def _resolved(placeholders: Placeholders, text: str) -> str:
     try:
         return str(placeholders.resolved(text))
-    except (InvalidArgumentError, RecursionError):
+    except InvalidArgumentError, RecursionError:
         # Spring leaves it too, which `RewritePath` relies on for its `${group}`.
         return text
 

@@ -23,7 +23,7 @@ async def is_unmapped(registry: Registry, interface: str) -> bool:
     try:
         if not await registry.services(providers):
             await registry.configuration.get(item, group=dubbo.MAPPING_GROUP)
-    except (NotFoundError, InvalidArgumentError, LimitExceededError):
+    except NotFoundError, InvalidArgumentError, LimitExceededError:
         return True
     except PermissionDeniedError:
         return False

@@ -309,7 +309,7 @@ def decode(kind: type[R], content: bytes) -> R:
     try:
         text = zlib.decompressobj().decompress(content, limits.ALARMS_LEDGER_BYTES_MAX)
         return kind.model_validate_json(text)
-    except (zlib.error, ValidationError):
+    except zlib.error, ValidationError:
         raise InvalidArgumentError(
             "an item under ssg-alarms/ in the namespace ssg-system was not written by ss-govern: "
             "roll it back or delete it"

@@ -31,7 +31,6 @@ from ssgovern.components import with_component
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import SHARDS, NodeId, Reach, ServiceKey, ShardId, check_name
 from ssgovern.model.names import SYSTEM_NAMESPACE
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE
 from ssgovern.server.api.cluster_client import ClusterClient
@@ -118,7 +117,7 @@ async def list_changes(
     ]
     for _, source in with_component(Capability, lambda each: each.changes):
         sources.append(partial(_from_capability, source, cluster_client, scope))
-    async with TaskGroup() as tasks:
+    async with asyncio.TaskGroup() as tasks:
         asking = [tasks.create_task(_or_missing(each)) for each in sources]
     parts += [each.result() for each in asking]
     asked = [each for part in parts for each in part.changes if _is_asked(each, scope)]

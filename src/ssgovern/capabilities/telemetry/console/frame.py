@@ -33,7 +33,6 @@ from ssgovern.capabilities.telemetry.service import lacks_collector
 from ssgovern.errors import SsGovernError
 from ssgovern.limits import NAME_CHARS_MAX
 from ssgovern.model import DEFAULT_GROUP, Reach, ServiceKey
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.server.api.http.console.rendering import View, clock, wrapped
 from ssgovern.server.api.http.console.site import Page, Site
@@ -160,7 +159,7 @@ async def of_each(visits: Sequence[PageVisit], ask: _Ask[T]) -> list[T]:
     tasks: list[asyncio.Task[T]] = []
     try:
         for first in range(0, len(visits), _TOGETHER_MAX):
-            async with TaskGroup() as group:
+            async with asyncio.TaskGroup() as group:
                 tasks += [group.create_task(ask(each)) for each in visits[first:][:_TOGETHER_MAX]]
     except BaseExceptionGroup as failures:
         raise failures.exceptions[0] from None

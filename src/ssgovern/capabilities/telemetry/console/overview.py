@@ -45,7 +45,6 @@ from ssgovern.capabilities.telemetry.queries import (
 from ssgovern.capabilities.telemetry.service import lacks_collector, visible_in
 from ssgovern.errors import SsGovernError
 from ssgovern.model import DEFAULT_NAMESPACE, ServiceKey
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.server.api.http.console.namespace_labels import namespace_label
 from ssgovern.server.api.http.console.site import OverviewPart, ServicePanel, Site, reasons
@@ -231,7 +230,7 @@ async def _flags(site: Site, call: ConsoleCall) -> list[ServiceFlag]:
 
 async def _part(site: Site, call: ConsoleCall) -> OverviewPart:
     renderer, namespaces = call.renderer, await _namespaces(site, call)
-    async with TaskGroup() as tasks:
+    async with asyncio.TaskGroup() as tasks:
         firing = tasks.create_task(_firing(site, call))
         doubting = tasks.create_task(_are_alarms_partial(site, call))
         judging = tasks.create_task(_asked(site, call, namespaces, _troubles))

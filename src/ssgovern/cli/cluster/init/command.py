@@ -427,7 +427,7 @@ def _read_operator(
         shared = Shared(**json.loads(files.pop(_CHOICES)))
         pairs = [line.split("@") for line in files.pop(_NODES).decode().split()]
         return files, shared, [PlannedNode(int(n), parse_address(at)) for n, at in pairs]
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise ConfigError(f"{_CHOICES} or {_NODES} in {folder} is damaged: restore it") from None
 
 

@@ -197,7 +197,7 @@ class _Holder:
             before = await self._writer.register(
                 published.caller, key, instance, self.lifetime, holder=self._session.id
             )
-        except (UnavailableError, DeadlineExceededError):
+        except UnavailableError, DeadlineExceededError:
             self._count += instance.id not in published.instances
             published.instances.setdefault(instance.id, _IN_DOUBT)
             raise

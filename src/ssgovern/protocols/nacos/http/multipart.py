@@ -45,7 +45,7 @@ def _parts(content_type: str, body: bytes) -> list[tuple[str, bytes]]:
         FormParser(
             "multipart/form-data", on_part, on_part, on_end, boundary, None, in_memory
         ).write(body)
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         is_complete = False
     if not is_complete:
         raise InvalidArgumentError("the multipart form is malformed or incomplete", field="body")

@@ -80,7 +80,7 @@ async def _responds(upstream: Upstream, service: str, path: str, tls: SSLContext
             )
         status = await status_of(stream, quote(path, safe="/?&=%:@+,"), headers, deadline=deadline)
         return 200 <= status < 400
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         # `OSError` covers time-outs and TLS errors. `UnicodeError` means that the host name cannot
         # be encoded for DNS.
         return False

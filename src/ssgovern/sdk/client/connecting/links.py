@@ -33,7 +33,6 @@ from ssgovern.errors import (
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.backoff import Backoff
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.addresses import Address
 from ssgovern.sdk.client.connecting.credentials import FILE_CHECK_S, Credential
 from ssgovern.sdk.client.connecting.forked import kept_from_children
@@ -268,7 +267,7 @@ class NodeLinks:
         self._tls = tls
         self._runtime = runtime
         self._owner = owner
-        self._group: TaskGroup | None = None
+        self._group: asyncio.TaskGroup | None = None
         self._closing = Signal()
         self._unanswered: dict[Address, tuple[NodeId, Channel]] = {}
         """The addresses at which a hello has not been answered.
@@ -333,7 +332,7 @@ class NodeLinks:
 
     # --- dialling --------------------------------------------------------------------------
 
-    async def run(self, group: TaskGroup) -> None:
+    async def run(self, group: asyncio.TaskGroup) -> None:
         """Dial known addresses whenever no connection is open, until `close`."""
         self._group = group
         loop = asyncio.get_running_loop()
@@ -471,7 +470,7 @@ class NodeLinks:
                 # because a node waits for a subscriber's reports only after this announcement.
                 channel.send(link.feeder.applied.begin() + self._introduction.frame)
             beats = link.beats = HeartbeatSchedule(hello, channel.local_address)
-            async with TaskGroup() as group:
+            async with asyncio.TaskGroup() as group:
                 group.create_task(self._keep_alive(link, channel, beats))
                 group.create_task(self._work(link, channel, hello))
                 if self._credential.file:

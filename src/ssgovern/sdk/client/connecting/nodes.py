@@ -27,7 +27,6 @@ from ssgovern.errors import (
 from ssgovern.model import LogPosition, NodeId, ServiceKey, shard_of
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.addresses import Address
 from ssgovern.sdk.client.connecting.credentials import Credential
 from ssgovern.sdk.client.connecting.links import (
@@ -399,7 +398,7 @@ class Nodes:
 
     async def attend(self, link: NodeLink, channel: Channel) -> None:
         """Maintain subscriptions and claims for the lifetime of the connection."""
-        async with TaskGroup() as group:
+        async with asyncio.TaskGroup() as group:
             group.create_task(self._claims.run(link, channel))
             await link.feeder.run(channel)
 
@@ -503,7 +502,7 @@ class Nodes:
         loop = asyncio.get_running_loop()
         waiting = loop.call_later(CONNECT_WARNING_S, self._warn_if_unconnected)
         try:
-            async with TaskGroup() as group:
+            async with asyncio.TaskGroup() as group:
                 keeping = group.create_task(self._keep_map(), name="ssgovern shard map")
                 try:
                     await self.links.run(group)

@@ -19,7 +19,6 @@ from ssgovern.errors import ErrorCode, Retry, SsGovernError
 from ssgovern.model import NodeId, Pattern, ServiceKey, shard_of
 from ssgovern.runtime import Runtime
 from ssgovern.runtime.backoff import Backoff
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.shard_map import mask_of
 from ssgovern.sdk.client.following.applied import Applied
 from ssgovern.sdk.client.following.watch import Feed, ShardPattern
@@ -275,7 +274,7 @@ class Feeder:
                 refused.append(pending.feed)
 
         # A pattern needs a further round trip, and on a busy node those must not add up.
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for pending in requested:
                 if isinstance(pending.feed.watch.target, Pattern):
                     tasks.create_task(handle(pending))

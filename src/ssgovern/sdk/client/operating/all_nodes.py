@@ -5,6 +5,7 @@ The SDK and the HTTP API both fan out through `ask_nodes`. Independent of the re
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterable
 from typing import TypeVar
 
@@ -12,7 +13,6 @@ from google.protobuf.message import Message
 
 from ssgovern.errors import DeadlineExceededError, Retry, SsGovernError, UnavailableError
 from ssgovern.model import NodeId, ShardId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.session import ClientSession
 
 M = TypeVar("M", bound=Message)
@@ -30,7 +30,7 @@ async def ask_nodes(
         except SsGovernError as error:
             return error
 
-    async with TaskGroup() as group:
+    async with asyncio.TaskGroup() as group:
         tasks = {node: group.create_task(ask_one(node)) for node in nodes}
     return {node: task.result() for node, task in tasks.items()}
 

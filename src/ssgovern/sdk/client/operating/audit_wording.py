@@ -36,7 +36,7 @@ def _of_record(entry: native_pb2.AuditEntry) -> list[native_pb2.AuditField]:
     try:
         old = dict(json.loads("".join(each.before for each in lines) or "{}"))
         new = dict(json.loads("".join(each.after for each in lines) or "{}"))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return [*entry.changes]  # The log has cut a long line.
     changes = ((name, str(old.get(name, "")), str(new.get(name, ""))) for name in {**old, **new})
     return [native_pb2.AuditField(name=n, before=a, after=b) for n, a, b in changes if a != b]

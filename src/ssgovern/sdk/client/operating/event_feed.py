@@ -25,7 +25,6 @@ from ssgovern.errors import (
     UnauthenticatedError,
 )
 from ssgovern.model import ORIGIN, NodeId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.session import ClientSession
 from ssgovern.sdk.client.operating.all_nodes import ask_all, ask_node, live_nodes
 from ssgovern.sdk.client.operating.observed import (
@@ -178,7 +177,7 @@ class EventFeed:
 
     async def _run(self) -> None:
         try:
-            async with TaskGroup() as group:
+            async with asyncio.TaskGroup() as group:
                 while True:
                     await self._poll_new_nodes(group)
                     await asyncio.sleep(CHECK_INTERVAL_S)
@@ -186,7 +185,7 @@ class EventFeed:
             # `next_event` raises the error to the reader.
             _logger.debug("the event feed stopped: %s", errors)
 
-    async def _poll_new_nodes(self, group: TaskGroup) -> None:
+    async def _poll_new_nodes(self, group: asyncio.TaskGroup) -> None:
         deadline = asyncio.get_running_loop().time() + OPEN_TIMEOUT_S
         try:
             nodes = await live_nodes(self._session, deadline)

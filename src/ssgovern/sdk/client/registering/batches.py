@@ -7,6 +7,7 @@ the holdings, the client's record of what it has registered.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 
 from ssgovern.errors import (
@@ -17,7 +18,6 @@ from ssgovern.errors import (
     SsGovernError,
 )
 from ssgovern.model import Instance, NodeId, ServiceKey, ShardId, shard_of
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.connecting.session import ClientSession
 from ssgovern.sdk.client.registering.checking import refused_checks
 from ssgovern.sdk.client.registering.holdings import Holdings, in_batches, registration
@@ -96,7 +96,7 @@ class BatchRegistration:
             for (node, _), indices in groups.items():
                 await self._group(node, wanted, indices, outcomes, deadline)
             return
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for (node, _), indices in groups.items():
                 tasks.create_task(self._group(node, wanted, indices, outcomes, deadline))
 

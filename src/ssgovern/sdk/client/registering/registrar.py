@@ -11,6 +11,7 @@ after a lost response: its condition would be checked against the result of the 
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple, Protocol, TypeVar
@@ -36,7 +37,6 @@ from ssgovern.model import (
     shard_of,
 )
 from ssgovern.model.session import SESSION_SECRET_BYTES
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.subscribers import Delivery
 from ssgovern.sdk.client.registering.draining import DrainSteps, drain_instance
 from ssgovern.wire.capability import report_request
@@ -249,7 +249,7 @@ class Registrar:
                 remote.append(batch)
             else:
                 record(batch, local)
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             for batch in remote:
                 tasks.create_task(send(batch))
         return outcomes

@@ -151,7 +151,7 @@ class _RpcGate:
         try:
             yield admission
             status = _status_set(context) or 200
-        except (GeneratorExit, asyncio.CancelledError):
+        except GeneratorExit, asyncio.CancelledError:
             raise
         except BaseException:
             status = _status_set(context) or 500

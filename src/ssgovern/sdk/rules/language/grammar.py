@@ -130,7 +130,7 @@ def _until(value: object) -> float:
             return datetime.combine(date.fromisoformat(spelled), time(), UTC).timestamp() + _DAY_S
         moment = datetime.fromisoformat(spelled)
         return moment.replace(tzinfo=moment.tzinfo or UTC).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise expected(InputProblem.A_DATE("2027-01-15", "2027-01-15T18:00+08:00"), value) from None
 
 

@@ -74,7 +74,7 @@ def _fields_of(text: str) -> dict[str, str]:
     try:
         # Numbers stay as they were written, so that a search for them matches.
         return dict(_flat(json.loads(text, strict=False, parse_float=str), ""))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
 
 
@@ -97,6 +97,6 @@ def _seconds(text: str) -> float:
         if found := _TIME.search(text):
             return datetime.fromisoformat(found[0].replace("/", "-")).timestamp()
         number = float(text)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
     return next((number / per_s for per_s in (1, 1e3, 1e6, 1e9) if number / per_s < 1e10), 0.0)

@@ -19,7 +19,6 @@ from typing import Protocol
 
 from ssgovern.core.registry.silence import ClientOrigin, Silence
 from ssgovern.errors import ShuttingDownError, SsGovernError
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter, LeaseName
 
 _logger = logging.getLogger("ssgovern.node")
@@ -95,7 +94,7 @@ class ConnectionLeases:
 
     async def renew(self, interval_s: float) -> None:
         """Renew the leases of open connections, until cancelled."""
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             while True:
                 await asyncio.sleep(interval_s)
                 held = (
@@ -166,7 +165,7 @@ async def write_all(writes: list[Write]) -> None:
             except SsGovernError as error:
                 errors.append(error)
 
-    async with TaskGroup() as tasks:
+    async with asyncio.TaskGroup() as tasks:
         for _ in range(min(len(writes), _WRITES_AT_ONCE)):
             tasks.create_task(work())
     if errors:

@@ -19,7 +19,6 @@ from typing import cast
 from ssgovern import limits
 from ssgovern.errors import PermissionDeniedError, UnauthenticatedError
 from ssgovern.model.hosts import counted_as
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.foreign.port_clients import SeenClient
 from ssgovern.server.service.access import Access
 from ssgovern.server.service.fitness import Dismissals, Fitness
@@ -112,7 +111,7 @@ class TcpPort:
         self._count = count
         self._connections: dict[TcpConnection, None] = {}
         self._shares: Shares[str] = Shares(connections_max)
-        self._tasks: TaskGroup | None = None
+        self._tasks: asyncio.TaskGroup | None = None
         """None while the port is not serving."""
         self._running: dict[asyncio.Task[None], None] = {}
 
@@ -130,7 +129,7 @@ class TcpPort:
         access.listeners.append(self._check_rights)
         send_away = partial(self._send_away, Dismissals(fitness))
         fitness.listeners[send_away] = None
-        async with TaskGroup() as self._tasks:
+        async with asyncio.TaskGroup() as self._tasks:
             try:
                 yield
             finally:

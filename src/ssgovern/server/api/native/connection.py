@@ -833,7 +833,7 @@ def _shared_features(features: str) -> str:
     """Return a shared copy of a client's list of features, to save memory.
 
     Nearly all clients report the same list, and the cache keeps one string for all of them.
-    `sys.intern` would do so without a size limit, because Python 3.12 never frees its strings.
+    `sys.intern` would do so without a size limit.
     """
     return features
 

@@ -6,12 +6,12 @@ shards itself needs neither of those.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
 from ssgovern.errors import UnavailableError
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.transport.worker_queue import WorkerQueue
 
@@ -22,7 +22,7 @@ class Offloader:
     def __init__(self, runtime: Runtime, cluster_client: ClusterClient | None = None) -> None:
         self.worker_queue = WorkerQueue(runtime)
         self._cluster_client = cluster_client
-        self.tasks: TaskGroup | None = None
+        self.tasks: asyncio.TaskGroup | None = None
         """The server's task group, while it runs."""
 
     @property

@@ -26,7 +26,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.transport import handshake
 from ssgovern.transport.connection import FrameConnection
 from ssgovern.transport.dialling import note_source
@@ -278,7 +277,7 @@ class PeerAcceptor:
         self._links: dict[NodeId, PeerConnection] = {}
         self._in_flight = 0
         self.refusals = Refusals(runtime.wall_ms)
-        self._group: TaskGroup | None = None
+        self._group: asyncio.TaskGroup | None = None
         self._stopping = False
 
     def __repr__(self) -> str:
@@ -290,7 +289,7 @@ class PeerAcceptor:
     async def run(self) -> None:
         """Serve requests and close timed-out connections until cancelled; then close all."""
         try:
-            async with TaskGroup() as group:
+            async with asyncio.TaskGroup() as group:
                 self._group = group
                 try:
                     while True:

@@ -28,7 +28,6 @@ from ssgovern.errors import (
     UnauthenticatedError,
 )
 from ssgovern.model import SHARDS, NodeId, ShardId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.native import access as rights
 from ssgovern.server.api.native import activity, applied, capabilities, cluster, health
 from ssgovern.server.api.native import audit as auditing
@@ -137,7 +136,7 @@ class NativeServer:
         self.set_map_version(hello.map_version)
         self._cluster_status = cluster_status
         self._cluster_command = cluster_command
-        self._commands: TaskGroup | None = None
+        self._commands: asyncio.TaskGroup | None = None
         self._commands_in_flight = 0
         self._map_followers: MapFollowers[NativeConnection] = MapFollowers(registry.placement)
         self._shard_reads: ShardReads[NativeConnection] = ShardReads(registry)
@@ -214,7 +213,7 @@ class NativeServer:
 
         A standalone node has neither map updates nor cluster commands.
         """
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             self._commands = self.offloader.tasks = tasks
             try:
                 await self._map_followers.run()

@@ -224,5 +224,5 @@ def _candidates(
 def _parsed(line: bytes) -> native_pb2.AuditEntry | None:
     try:
         return ParseDict(json.loads(line), native_pb2.AuditEntry(), ignore_unknown_fields=True)
-    except (ValueError, ParseError):
+    except ValueError, ParseError:
         return None

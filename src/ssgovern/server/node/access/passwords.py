@@ -44,7 +44,7 @@ def verify_now(hashed: str, password: str) -> bool:
         # users exist.
         hasher.verify(hashed or _dummy_hash(), password)
         return bool(hashed)
-    except (VerificationError, InvalidHashError):
+    except VerificationError, InvalidHashError:
         return False
 
 

@@ -103,7 +103,7 @@ def _load(disk: Disk) -> tuple[bytes, dict[bytes, int]]:
         # A stored file may list the empty key, with which anybody could sign.
         until_ms.pop(b"", None)
         return bytes.fromhex(fields["own"]), until_ms
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise ConfigError(
             f"the file {FILE} in the data directory is damaged: delete it; Nacos clients may then "
             "have to log in again"

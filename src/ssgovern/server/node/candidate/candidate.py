@@ -18,7 +18,6 @@ from ssgovern.core.raft import Raft, RaftConfig, Snapshot
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import NodeId, ShardMap
 from ssgovern.runtime import Disk, Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.components import with_entries
 from ssgovern.server.node.access.store import founding_access
 from ssgovern.server.node.candidate.controller_driver import ControllerDriver
@@ -163,7 +162,7 @@ class Candidate:
             me, raft, storage, runtime, metadata, links, settings, access, inherited, on_role
         )
 
-    def start(self, group: TaskGroup) -> list[asyncio.Task[None]]:
+    def start(self, group: asyncio.TaskGroup) -> list[asyncio.Task[None]]:
         """Start the Raft and controller tasks. The caller must cancel them."""
         return [
             group.create_task(self.raft.run(), name="raft"),

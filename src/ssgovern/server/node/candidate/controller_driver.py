@@ -56,7 +56,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition, NodeId, ShardId, ShardMap
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.candidate.commands import (
     AddCandidate,
     RemoveCandidate,
@@ -167,7 +166,7 @@ class ControllerDriver:
     async def run(self) -> None:
         """Act as controller whenever this candidate leads. Runs until cancelled."""
         try:
-            async with TaskGroup() as tasks:
+            async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._watch_stalls(), name="controller-stalls")
                 while True:
                     self._woken.clear()
@@ -295,7 +294,7 @@ class ControllerDriver:
             )
             try:
                 index = await self._append(decided.records)
-            except (FencedError, OverloadedError):
+            except FencedError, OverloadedError:
                 # Nothing was appended, so retry. A loss of leadership is detected separately.
                 self._waiting.extendleft(reversed(batch))
                 await asyncio.sleep(_RETRY_PAUSE_S)

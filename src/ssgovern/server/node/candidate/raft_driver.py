@@ -49,7 +49,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import NodeId
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.candidate.raft_codec import decode_messages, encode_messages
 from ssgovern.server.node.candidate.raft_storage import RaftStorage
 
@@ -395,7 +394,7 @@ class RaftDriver:
         if snapshot.index:
             self._restore(snapshot)
         try:
-            async with TaskGroup() as group:
+            async with asyncio.TaskGroup() as group:
                 group.create_task(self._run_ticks(), name="raft-time")
                 group.create_task(self._run_log(), name="raft-log")
                 group.create_task(self._run_snapshots(), name="raft-snapshots")

@@ -244,7 +244,7 @@ def _read_secret(
     except OSError as error:
         reason = error.strerror or type(error).__name__
         faults.append(fault_of(file.name, item, f"cannot be read: {reason}"))
-    except (UnicodeDecodeError, ValueError):
+    except UnicodeDecodeError, ValueError:
         faults.append(fault_of(file.name, item, f"must contain {key.allowed}"))
     else:
         # An empty file counts as an invalid secret, not as an absent one.

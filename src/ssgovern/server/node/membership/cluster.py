@@ -31,7 +31,6 @@ from ssgovern.model import (
     ShardMap,
 )
 from ssgovern.runtime import Disk, Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.native.peer import PeerAcceptor
 from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.components import with_entries
@@ -132,7 +131,7 @@ class ClusterMembership:
         self.on_port_load: Callable[[bytes], bytes]
         """Answers a `PortLoad` request. The node sets it before it listens."""
         # Set by `attach`.
-        self._group: TaskGroup
+        self._group: asyncio.TaskGroup
         self._host: ShardHost
         self._server: NativeServer
         self._hand_over: ShutdownHandOver
@@ -276,7 +275,7 @@ class ClusterMembership:
 
     # --- start and stop --------------------------------------------------------------------
 
-    async def attach(self, group: TaskGroup, host: ShardHost, server: NativeServer) -> None:
+    async def attach(self, group: asyncio.TaskGroup, host: ShardHost, server: NativeServer) -> None:
         self._group, self._host, self._server = group, host, server
         host.doubts_own_network = self._reach.is_in_doubt
         self._hand_over = ShutdownHandOver(

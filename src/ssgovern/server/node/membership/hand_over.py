@@ -55,7 +55,7 @@ class ShutdownHandOver:
                 await self._hand_over(candidate)
         except FencedError:
             log.info("the cluster has given this node's shards to others already")
-        except (TimeoutError, SsGovernError):
+        except TimeoutError, SsGovernError:
             if self._is_alone():
                 log.info("no other node can be reached any more to take over")
             else:

@@ -36,7 +36,6 @@ from ssgovern.errors import (
 )
 from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.runtime import Runtime
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.components import with_entries
 from ssgovern.server.node.membership.metadata import Metadata
 from ssgovern.transport.handshake import PeerHello
@@ -133,7 +132,7 @@ class MemberDriver:
         self._leader = leader
         self._local = local
         self._loop = asyncio.get_running_loop()
-        self._tasks = TaskGroup()
+        self._tasks = asyncio.TaskGroup()
         self._beats = 0
         self._last_good = _Target(NOBODY, "")
         self._rotation = 0
@@ -180,7 +179,7 @@ class MemberDriver:
 
     async def run(self) -> None:
         """Register with the controller and send heartbeats until cancelled."""
-        async with TaskGroup() as self._tasks:
+        async with asyncio.TaskGroup() as self._tasks:
             self._tasks.create_task(self._follow(), name="metadata-follow")
             while not self._leaving:
                 if self.is_unreachable and self.session:

@@ -15,7 +15,6 @@ from typing import Final, NamedTuple
 
 from ssgovern.core.controller.safety import named
 from ssgovern.model import NodeId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes, split_errors
 from ssgovern.server.node.candidate.candidate import Candidate
 from ssgovern.server.node.membership.hand_over import hand_over_controller
@@ -188,7 +187,7 @@ class ReachMonitor:
     # --- evidence --------------------------------------------------------------------------
 
     async def _survey(self, peers: Sequence[NodeId]) -> _Survey:
-        async with TaskGroup() as group:
+        async with asyncio.TaskGroup() as group:
             probing = group.create_task(self._witness.reached(peers), name="reach-probes")
             answers = await self._ask(peers, [self._me])
         reached = probing.result()

@@ -8,6 +8,7 @@ file. A start therefore needs no election, no lease and no free disk space.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from dataclasses import replace
 
@@ -24,7 +25,6 @@ from ssgovern.model import (
     NodeId,
 )
 from ssgovern.runtime import Disk
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.native.server import NativeServer
 from ssgovern.server.components import with_entries
 from ssgovern.server.node.access import store as access_store
@@ -87,7 +87,7 @@ class SoleMembership:
         state.map_version = shard_map.version
         self._metadata.install(state)
 
-    async def attach(self, group: TaskGroup, host: ShardHost, server: NativeServer) -> None:
+    async def attach(self, group: asyncio.TaskGroup, host: ShardHost, server: NativeServer) -> None:
         await host.lead_all(_SESSION)
 
     def start(self, address: Address) -> None:

@@ -51,7 +51,6 @@ from ssgovern.core.replication.runs import Held, Run, append_of, appended_of
 from ssgovern.core.storage.format import cut_record
 from ssgovern.errors import FencedError, InvalidArgumentError, OutcomeUnknownError, SsGovernError
 from ssgovern.model import ORIGIN, NodeId, Outcome, ShardId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.shards.applier import Applier
 from ssgovern.server.node.shards.hosted import HostedShard, HostedShards
 from ssgovern.server.node.shards.log_driver import LogDriver, Write
@@ -101,7 +100,7 @@ class ShardHost:
         self._acks = acks
         self._in_force = self._settings()
         self._loop = asyncio.get_running_loop()
-        self._group = TaskGroup()
+        self._group = asyncio.TaskGroup()
 
         self._driver = driver
         self._applier = applier

@@ -42,7 +42,6 @@ from ssgovern.core.storage.format import LogEntry, cut_record, epoch_promise
 from ssgovern.errors import DiskFullError
 from ssgovern.model import LogPosition, NodeId, ShardId
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.components import make_part
 from ssgovern.server.node.shards.applier import Applier
 from ssgovern.server.node.shards.hosted import HostedShard
@@ -69,7 +68,7 @@ class Snapshots(Protocol):
 class _Work(NamedTuple):
     """Effects of one replica that wait for the disk."""
 
-    group: TaskGroup
+    group: asyncio.TaskGroup
     hosted: HostedShard
     replica: ReplicaLog
     mark: int
@@ -91,7 +90,7 @@ The fields are the shard, its replica core, the number of the disk write to wait
 class _RunsWork(NamedTuple):
     """The runs (short appends) that arrived in one message and are waiting for the disk."""
 
-    group: TaskGroup
+    group: asyncio.TaskGroup
     source: NodeId
     runs: list[_AcceptedRun]
 
@@ -111,7 +110,7 @@ class ReplicaDriver:
         self.installed = 0
         self._faults = HourlyWarnings(log)
 
-    def do(self, group: TaskGroup, hosted: HostedShard, effects: list[Effect]) -> None:
+    def do(self, group: asyncio.TaskGroup, hosted: HostedShard, effects: list[Effect]) -> None:
         """Perform a replica's effects now, or queue them behind its pending writes."""
         if not effects:
             return
@@ -133,7 +132,7 @@ class ReplicaDriver:
 
     def on_runs(
         self,
-        group: TaskGroup,
+        group: asyncio.TaskGroup,
         source: NodeId,
         runs: Iterable[ReceivedRun],
         shards: Sequence[HostedShard],
@@ -251,7 +250,9 @@ class ReplicaDriver:
             else:
                 replica.on_append_failed()
 
-    def _perform(self, group: TaskGroup, hosted: HostedShard, effects: Sequence[Effect]) -> None:
+    def _perform(
+        self, group: asyncio.TaskGroup, hosted: HostedShard, effects: Sequence[Effect]
+    ) -> None:
         for number, effect in enumerate(effects):
             match effect:
                 case Persist():
@@ -276,7 +277,7 @@ class ReplicaDriver:
     # --- snapshots -------------------------------------------------------------------------
 
     async def _install(
-        self, group: TaskGroup, hosted: HostedShard, snapshot: InstallSnapshot
+        self, group: asyncio.TaskGroup, hosted: HostedShard, snapshot: InstallSnapshot
     ) -> None:
         """Durably replace the shard's state and log by a snapshot.
 

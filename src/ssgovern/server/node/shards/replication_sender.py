@@ -24,7 +24,6 @@ from ssgovern.core.replication.runs import (
 )
 from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ShardId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.wire.frames import MessageType
 
 _MESSAGE_BYTES = 48
@@ -140,7 +139,7 @@ class ControllerRequests:
 
     def ask(
         self,
-        group: TaskGroup,
+        group: asyncio.TaskGroup,
         type_: int,
         shard: ShardId,
         body: bytes,

@@ -20,7 +20,6 @@ from ssgovern.core.replication.messages import (
 )
 from ssgovern.core.replication.replicated import ReplicatedPrimary
 from ssgovern.model import NodeId, ShardId
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.node.shards.hosted import HostedShard
 from ssgovern.server.node.shards.replication_sender import ReplicationLinks
 from ssgovern.wire.frames import MessageType
@@ -39,7 +38,7 @@ class SnapshotSender:
         """Active and queued transfers, at most one per shard and target."""
         self.sent = 0
 
-    def send(self, group: TaskGroup, hosted: HostedShard, effect: SendSnapshot) -> None:
+    def send(self, group: asyncio.TaskGroup, hosted: HostedShard, effect: SendSnapshot) -> None:
         """Start sending a shard, unless the same transfer is in progress."""
         # The same transfer may be requested again, because a large one can take longer than the
         # primary's retry timeout.

@@ -165,7 +165,7 @@ def _signer(ca: CertifiedKey) -> tuple[x509.Certificate, ec.EllipticCurvePrivate
     try:
         key = serialization.load_pem_private_key(ca.key, None)
         certificates = x509.load_pem_x509_certificates(ca.cert)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise InvalidArgumentError("ca.pem or ca.key is not an unencrypted PEM file") from None
     matching = [each for each in certificates if each.public_key() == key.public_key()]
     if not matching:

@@ -178,5 +178,5 @@ def _error_in(body: bytes) -> tuple[object, str]:
         answer = json.loads(body)
         code = next(answer[k] for k in ("errcode", "code", "StatusCode", "status") if k in answer)
         return code, str(answer.get("errmsg") or answer.get("msg"))
-    except (ValueError, TypeError, StopIteration, RecursionError):
+    except ValueError, TypeError, StopIteration, RecursionError:
         return None, ""

@@ -32,7 +32,6 @@ from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.errors import SsGovernError
 from ssgovern.runtime.backoff import Backoff
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.health.placement import stands_alone
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.wire.pb.health_pb2 import NoticeFacts
@@ -84,7 +83,7 @@ class FindingAnnouncer:
     async def run(self) -> None:
         """Send notices and heartbeats whenever this node is the controller, until cancelled."""
         with closing(self.sender):
-            async with TaskGroup() as group:
+            async with asyncio.TaskGroup() as group:
                 group.create_task(_repeat(self._round, self._round_s), name="findings")
                 group.create_task(_repeat(self._beat, _HEARTBEAT_TICK_S), name="heartbeats")
                 group.create_task(_repeat(self._note_contact, _HEARTBEAT_TICK_S), name="contact")
@@ -111,7 +110,7 @@ class FindingAnnouncer:
         self._watch.on_checked(findings, self._survey.is_unchecked, now_ms, wall_ms)
         told = self._watch.told
         told.receivers = {name: each for name, each in told.receivers.items() if name in names}
-        async with TaskGroup() as group:
+        async with asyncio.TaskGroup() as group:
             for name in filter(self._is_due, names):
                 group.create_task(self._tell(name))
         if self._stored is not None:
@@ -156,7 +155,7 @@ class FindingAnnouncer:
     async def _beat(self) -> None:
         if not self._is_controller():
             return
-        async with TaskGroup() as group:
+        async with asyncio.TaskGroup() as group:
             for name, heartbeat in self.sender.receivers().heartbeats.items():
                 if self._is_due(name):
                     self._next_s[name] = _now_s() + heartbeat.interval_s

@@ -24,7 +24,6 @@ from ssgovern.cli.doctor.bridges import bridge_reports
 from ssgovern.cli.doctor.visit import namespaces_of
 from ssgovern.core.controller.access_codec import state_to_show
 from ssgovern.errors import SsGovernError, UnavailableError
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.server.health.causes import with_causes
 from ssgovern.server.health.checklist import DISK_FREE_BYTES_LOW
@@ -60,7 +59,7 @@ class ClusterSurvey:
     async def check(self) -> dict[str, list[Finding]]:
         """Return the findings of each source that could be checked."""
         self._findings = {}
-        async with TaskGroup() as group:
+        async with asyncio.TaskGroup() as group:
             group.create_task(self._run("nodes", self._nodes))
             group.create_task(self._run("collectors", self._collectors))
             group.create_task(self._run("storage", self._storage))

@@ -19,8 +19,8 @@ folder=$PWD
 [ "$(id -u)" = 0 ] || fail "run this as root"
 
 # --- the command, as the service will see it
-how="With a Python 3.11 or later from the distribution, run in a checkout:
-  umask 022 && python3.11 -m venv --clear /opt/ss-govern && /opt/ss-govern/bin/pip install '.[$extra]'
+how="With a Python 3.15 or later outside any home directory, run in a checkout:
+  umask 022 && python3.15 -m venv --clear /opt/ss-govern && /opt/ss-govern/bin/pip install '.[$extra]'
 Then run this script again"
 program=$(PATH=/opt/ss-govern/bin:$PATH; command -v ss-govern) ||
     fail "ss-govern is not installed. $how"

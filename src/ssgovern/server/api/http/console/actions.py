@@ -5,6 +5,7 @@ Every action is idempotent and returns a one-sentence result.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
@@ -14,7 +15,6 @@ from starlette.responses import Response
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, RevisionConflictError, SsGovernError
 from ssgovern.model import SHARDS, LogPosition
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.subscribers import Delivery
 from ssgovern.sdk.client.registering.registrar import InstanceRef
 from ssgovern.sdk.configuration.hazards import LAST_INSTANCE, codes_in, refuse_unless_accepted
@@ -75,7 +75,7 @@ async def on_instances(site: Site, call: ConsoleCall, ids: Sequence[str]) -> lis
             return ActionReport(f"{id_}: {call.renderer.fault(error)}", is_complete=False)
 
     await _check_not_last(site, call, ids)
-    async with TaskGroup() as tasks:
+    async with asyncio.TaskGroup() as tasks:
         acting = [tasks.create_task(act(id_)) for id_ in dict.fromkeys(ids)]
     return await _with_delivery(site, call, [each.result() for each in acting])
 

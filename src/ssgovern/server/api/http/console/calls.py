@@ -49,7 +49,7 @@ def query_of(text: str) -> dict[str, str]:
     """Parse a query string. A malformed one yields no parameters."""
     try:
         return dict(parse_qsl(text, errors="strict", max_num_fields=limits.HTTP_QUERY_PAIRS_MAX))
-    except (UnicodeDecodeError, ValueError):
+    except UnicodeDecodeError, ValueError:
         return {}
 
 

@@ -29,7 +29,6 @@ from ssgovern.errors import (
     UnsupportedTypeError,
 )
 from ssgovern.model import SHARDS, Reach, ServiceKey
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.http import request as reading
 from ssgovern.server.api.http.backend import Backend
@@ -414,7 +413,7 @@ class Console:
 
     async def _overview(self, call: ConsoleCall) -> View:
         renderer, reach = call.renderer, self._reach(call)
-        async with TaskGroup() as tasks:
+        async with asyncio.TaskGroup() as tasks:
             making = {
                 id_: tasks.create_task(_part_or_fault(make, call))
                 for id_, make in self._site.overview_parts.items()

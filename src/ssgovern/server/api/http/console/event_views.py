@@ -173,7 +173,7 @@ def _moment(local: str, zone: int) -> int:
             ).timestamp()
             * 1000
         )
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0
 
 

@@ -51,7 +51,7 @@ def _pairs(renderer: Renderer, text: str) -> dict[str, str]:
         # Numbers keep their spelling, so that the version 1.10 does not become 1.1.
         found = json.loads(text.strip() or "{}", parse_int=str, parse_float=str, parse_constant=str)
         json.dumps(found, ensure_ascii=False).encode()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         found = None
     if not isinstance(found, dict) or not all(isinstance(e, str | bool) for e in found.values()):
         raise InvalidArgumentError(renderer.say("metadata_malformed"), field="metadata")

@@ -6,6 +6,7 @@ not hide the others.
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Sequence
 from functools import partial
 from heapq import nsmallest
@@ -15,7 +16,6 @@ from starlette.responses import Response
 
 from ssgovern import limits
 from ssgovern.errors import PermissionDeniedError, SsGovernError
-from ssgovern.runtime.tasks import TaskGroup
 from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.server.api.http.console.menu import pages_of
 from ssgovern.server.api.http.console.rendering import service_url
@@ -43,7 +43,7 @@ async def _search(site: Site, call: ConsoleCall) -> Response:
         return html("")
     call = call._replace(queries=call.queries.within(limits.CONSOLE_TIMEOUT_MS / 1000.0))
     await site.summary.collect(site.backend.runtime.wall_ms(), limits.CONSOLE_TIMEOUT_MS / 1000.0)
-    async with TaskGroup() as tasks:
+    async with asyncio.TaskGroup() as tasks:
         asked = [(e.heading, tasks.create_task(_ask(e, call, text))) for e in site.search_sources]
     found: dict[str, list[SearchHit]] = {}
     faults: dict[str, str] = {}

@@ -59,7 +59,7 @@ def known_at(cluster_id: bytes, reach: Reach | None, pattern: Pattern, position:
         message = native_pb2.ChangesRequest.FromString(
             zlib.decompressobj().decompress(raw, _RAW_BYTES_MAX)
         )
-    except (binascii.Error, ValueError, zlib.error, DecodeError):
+    except binascii.Error, ValueError, zlib.error, DecodeError:
         return known
     if pattern_from_wire(message.pattern) == pattern:
         known.update(

@@ -70,7 +70,7 @@ def is_here(backend: Backend, key: ServiceKey, *, fresh: bool = False) -> bool:
     """
     try:
         backend.registry.placement.check_read(shard_of(*key), replica_too=not fresh)
-    except (ShardMovedError, ShardUnavailableError):
+    except ShardMovedError, ShardUnavailableError:
         return False
     return True
 

@@ -148,7 +148,7 @@ class Provider:
             raise UnavailableError(f"the provider {base} cannot be reached: {why}") from None
         except KeyError as error:
             raise UnavailableError(f"the provider's answer lacks {error}") from None
-        except (ValueError, TypeError, AttributeError):
+        except ValueError, TypeError, AttributeError:
             raise UnavailableError(f"{base} does not answer as OpenID Connect demands") from None
         finally:
             self._in_progress -= 1
