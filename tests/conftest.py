@@ -11,7 +11,6 @@ import sys
 import threading
 from collections.abc import Generator, Iterator
 from functools import partial
-from typing import TypeVar
 
 import argon2
 import pytest
@@ -88,10 +87,10 @@ def pytest_runtest_logfinish() -> None:
 CI_MAY_SKIP = ("this machine has no IPv6", "no jar of a real Nacos server")
 """Accepted reasons to skip in CI. A missing program is not one: `.ci/run` installs them."""
 
-Report = TypeVar("Report", pytest.TestReport, pytest.CollectReport)
 
-
-def _without_silent_skip(report: Report) -> Report:
+def _without_silent_skip[Report: (pytest.TestReport, pytest.CollectReport)](
+    report: Report,
+) -> Report:
     """In CI, turn any other skip into a failure, so that a green run is a complete one."""
     if os.environ.get("CI") == "true" and report.skipped and not hasattr(report, "wasxfail"):
         reason = str(report.longrepr[2] if isinstance(report.longrepr, tuple) else report.longrepr)

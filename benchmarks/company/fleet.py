@@ -112,7 +112,9 @@ def _client_context() -> ssl.SSLContext:
     return context
 
 
-async def _with_tls(context: ssl.SSLContext, sock: socket.socket, protocol: P) -> P:
+async def _with_tls[P: asyncio.Protocol](
+    context: ssl.SSLContext, sock: socket.socket, protocol: P
+) -> P:
     results: asyncio.Queue[TlsError | None] = asyncio.Queue()
     stream = TlsStream(
         context, lambda: protocol, lambda _, error: results.put_nowait(error), name=HOST

@@ -14,14 +14,12 @@ import ssl
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from ssgovern.server.node.tls.certificates import issue, make_ca, write_pem
 from ssgovern.server.service.access import new_token
 from ssgovern.transport.tls import Trust, dial_tls
 from ssgovern.transport.tls_context import dialling_context
-
-P = TypeVar("P", bound=asyncio.Protocol)
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,7 +90,7 @@ def sdk_options() -> dict[str, Any]:
     return {"tls": str(found.ca), "token": found.token} if (found := papers()) else {}
 
 
-async def dial(make: Callable[[], P], host: str, port: int) -> P:
+async def dial[P: asyncio.Protocol](make: Callable[[], P], host: str, port: int) -> P:
     """Connect, and return the protocol."""
     if (found := papers()) is not None:
         return await dial_tls(make, host, port, found)

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import cache
 from importlib import import_module
 from importlib.metadata import EntryPoint, entry_points
-from typing import TYPE_CHECKING, Any, TypeAlias
+from typing import TYPE_CHECKING, Any
 
 from ssgovern.cli.components import CommandComponents
 from ssgovern.components import Component
@@ -72,7 +72,7 @@ class Capability(NodeComponents[Service, Settings], CommandComponents):
         return f"<Capability {self.name or 'registry'}>"
 
 
-AnyCapability: TypeAlias = Capability[Any, Any]
+type AnyCapability = Capability[Any, Any]
 
 
 @cache

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from contextlib import ExitStack
 from importlib import import_module
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakKeyDictionary
 
 from ssgovern.model import check_name
@@ -27,7 +27,6 @@ from ssgovern.sdk.telemetry.reporter import flush_reports
 
 __all__ = ["govern"]
 
-App = TypeVar("App")
 
 _signals = import_module("celery.signals")
 _services: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
@@ -35,7 +34,7 @@ _versions: WeakKeyDictionary[Any, str] = WeakKeyDictionary()
 _RUNNING = "ssgovern_running"
 
 
-def govern(app: App, *, service: str = "", version: str = "") -> App:
+def govern[App](app: App, *, service: str = "", version: str = "") -> App:
     """Run an application's tasks in the context of the request that queued them; return `app`.
 
     Call it where the application is created, so that both the sender and the worker run it.

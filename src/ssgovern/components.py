@@ -11,11 +11,8 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 from importlib import import_module
 from types import ModuleType
-from typing import TypeAlias, TypeVar
 
-D = TypeVar("D", bound="Descriptor")
-T = TypeVar("T")
-Component: TypeAlias = Callable[[], T] | None
+type Component[T] = Callable[[], T] | None
 """A function that imports and returns a component; None if the capability has no such component."""
 
 
@@ -53,13 +50,15 @@ class Descriptor:
     """Built-in roles and the actions that each grants in all namespaces."""
 
 
-def installed(_part: type[D], *, built_in: bool = False) -> Mapping[str, D]:
+def installed[D: "Descriptor"](_part: type[D], *, built_in: bool = False) -> Mapping[str, D]:
     """Return one program's part of each capability by name; with `built_in`, not of packages."""
     found: Mapping[str, D] = _catalogue().built_in() if built_in else _catalogue().capabilities()
     return found
 
 
-def with_component(part: type[D], choose: Callable[[D], Component[T]]) -> Iterator[tuple[D, T]]:
+def with_component[D: "Descriptor", T](
+    part: type[D], choose: Callable[[D], Component[T]]
+) -> Iterator[tuple[D, T]]:
     """Yield each capability that has the chosen component, with that component imported."""
     for capability in installed(part).values():
         if (load := choose(capability)) is not None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 import logging
 import sys
 from collections.abc import Iterable
-from typing import Any, TypeVar, Unpack, cast
+from typing import Any, Unpack, cast
 from wsgiref.types import StartResponse, WSGIApplication, WSGIEnvironment
 
 from ssgovern import blocking
@@ -25,13 +25,12 @@ from ssgovern.sdk.telemetry.reporter import flush_reports
 
 __all__ = ["GovernedWsgi", "govern"]
 
-A = TypeVar("A", bound=WSGIApplication)
 
 _logger = logging.getLogger("ssgovern.wsgi")
 _warned_of_lost_body: set[str] = set()
 
 
-def govern(
+def govern[A: WSGIApplication](
     app: A,
     registry: blocking.Registry | None = None,
     *,

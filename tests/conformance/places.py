@@ -4,26 +4,25 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 import uvloop
 
 from ssgovern_sim.world.runtime import SimRuntime
 from ssgovern_sim.world.world import World
 
-T = TypeVar("T")
-Body: TypeAlias = Callable[[], Coroutine[Any, Any, T]]
-Run: TypeAlias = Callable[[Body[Any]], Any]
+type Body[T] = Callable[[], Coroutine[Any, Any, T]]
+type Run = Callable[[Body[Any]], Any]
 
 DEADLINE_SECONDS = 10.0
 
 
-async def _bounded(body: Body[T]) -> T:
+async def _bounded[T](body: Body[T]) -> T:
     async with asyncio.timeout(DEADLINE_SECONDS):
         return await body()
 
 
-def _run_for_real(body: Body[T], loop_factory: Callable[[], asyncio.AbstractEventLoop]) -> T:
+def _run_for_real[T](body: Body[T], loop_factory: Callable[[], asyncio.AbstractEventLoop]) -> T:
     errors: list[dict[str, Any]] = []
     with asyncio.Runner(loop_factory=loop_factory) as runner:
         runner.get_loop().set_exception_handler(lambda _, context: errors.append(context))
@@ -32,15 +31,15 @@ def _run_for_real(body: Body[T], loop_factory: Callable[[], asyncio.AbstractEven
     return result
 
 
-def run_stock(body: Body[T]) -> T:
+def run_stock[T](body: Body[T]) -> T:
     return _run_for_real(body, asyncio.new_event_loop)
 
 
-def run_uvloop(body: Body[T]) -> T:
+def run_uvloop[T](body: Body[T]) -> T:
     return _run_for_real(body, uvloop.new_event_loop)
 
 
-def run_simulated(body: Body[T], seed: int) -> T:
+def run_simulated[T](body: Body[T], seed: int) -> T:
     results: list[T] = []
 
     async def main(runtime: SimRuntime) -> None:

@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable, Coroutine, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 from urllib.parse import quote
 
 import httpx
@@ -25,7 +25,6 @@ from ssgovern.wire.pb import transactions_pb2 as pb
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 SAGA = "order/<i>1</i>"
 STEPS = [("stock.reserve", b'{"sku": "<b>7</b>"}'), ("payments.charge", b"")]
-T = TypeVar("T")
 
 
 class Bank(NamedTuple):
@@ -40,7 +39,7 @@ class Bank(NamedTuple):
         return done.stdout
 
 
-def in_thread(work: Coroutine[None, None, T]) -> T:
+def in_thread[T](work: Coroutine[None, None, T]) -> T:
     """Run a coroutine; Playwright occupies this thread's event loop."""
     with ThreadPoolExecutor(1) as pool:
         return pool.submit(asyncio.run, work).result()

@@ -105,7 +105,7 @@ def assert_well_formed(message: Message) -> None:
 
 def test_every_kind_of_message_is_drawn() -> None:
     """The strategies cover every message type of the core."""
-    assert set(KINDS) == set(get_args(Message))
+    assert set(KINDS) == set(get_args(Message.__value__))
 
 
 @given(st.lists(MESSAGES, max_size=4))

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Coroutine
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import uvloop
 from google.protobuf.message import Message
@@ -37,8 +37,6 @@ from ssgovern.wire.pb import native_pb2
 from ssgovern_sim.world.runtime import SimRuntime
 from ssgovern_sim.world.world import World
 from support.builders import ORDERS, instance, secret_of, session_of
-
-M = TypeVar("M", bound=Message)
 
 VIRTUAL_SECONDS_MAX = 600.0
 REAL_SECONDS_MAX = 30.0

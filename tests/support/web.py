@@ -59,7 +59,6 @@ from support.builders import ORDERS, instance
 from support.node_cores import Answer, Places, Rig, Wire
 
 CLUSTER = bytes(range(1, 17))
-T = TypeVar("T")
 M = TypeVar("M", bound=Message)
 
 
@@ -615,7 +614,7 @@ class Site:
         return asyncio.run(asking())
 
 
-def in_loop(body: Callable[[], Awaitable[T]], seconds_max: float = 30.0) -> T:
+def in_loop[T](body: Callable[[], Awaitable[T]], seconds_max: float = 30.0) -> T:
     """Run a test's coroutine with a time limit."""
 
     async def bounded() -> T:

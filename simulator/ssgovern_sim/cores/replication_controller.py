@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
 from ssgovern.core.replication.messages import (
     Assigned,
@@ -70,7 +70,7 @@ class HeldParcel:
     held: Held
 
 
-Parcel: TypeAlias = (
+type Parcel = (
     Message
     | RunParcel
     | HeldParcel

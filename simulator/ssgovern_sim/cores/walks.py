@@ -10,9 +10,6 @@ import sys
 from collections import Counter
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
-
-Bug = TypeVar("Bug")
 
 
 class ViolationError(AssertionError):
@@ -33,7 +30,7 @@ class WalkReport:
     """The trace digest, for walks that run in a `World`."""
 
 
-class Walks(Generic[Bug]):
+class Walks[Bug]:
     """Runs one kind of random walk over many seeds, optionally with a planted bug."""
 
     def __init__(

@@ -16,7 +16,7 @@ import math
 from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from enum import Enum
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple, TypeVar
 
 StateT = TypeVar("StateT", bound=Hashable)
 RequestT = TypeVar("RequestT")
@@ -33,7 +33,7 @@ class Conclusion(Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class TimedOperation(Generic[RequestT, AnswerT]):
+class TimedOperation[RequestT, AnswerT]:
     """One request and its answer, which is None if the client never received it."""
 
     client: str
@@ -63,7 +63,7 @@ class Judgement(NamedTuple):
     """The operations that were tried after the longest valid order, but did not fit there."""
 
 
-def judge(
+def judge[RequestT, AnswerT, StateT: Hashable](
     history: Sequence[TimedOperation[RequestT, AnswerT]],
     initial: StateT,
     model: Model[StateT, RequestT, AnswerT],
@@ -77,7 +77,7 @@ def judge(
     return _Search(history, model, steps_max).run(initial)
 
 
-class _Search(Generic[StateT, RequestT, AnswerT]):
+class _Search[StateT: Hashable, RequestT, AnswerT]:
     def __init__(
         self,
         history: Sequence[TimedOperation[RequestT, AnswerT]],

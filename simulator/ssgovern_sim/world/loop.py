@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import collections
 from asyncio import events
-from collections.abc import Callable, Coroutine, Generator
+from collections.abc import Callable, Coroutine
 from concurrent.futures import Executor
 from contextvars import Context
 from typing import Any, Final, TypeVar, TypeVarTuple
@@ -48,7 +48,7 @@ class SimTask(asyncio.Task[T]):
 
     def __init__(
         self,
-        coro: Generator[Any, None, T] | Coroutine[Any, Any, T],
+        coro: Coroutine[Any, Any, T],
         *,
         loop: SimLoop,
         name: str | None,
@@ -259,11 +259,13 @@ class SimLoop(LoopNetwork):
 
     def create_task(
         self,
-        coro: Generator[Any, None, T] | Coroutine[Any, Any, T],
+        coro: Coroutine[Any, Any, T],
         *,
         name: str | None = None,
         context: Context | None = None,
+        eager_start: bool | None = None,
     ) -> asyncio.Task[T]:
+        assert not eager_start, "no simulated code starts a task eagerly"
         task = SimTask(coro, loop=self, name=name, context=context)
         self._tasks.append(task)
         if len(self._tasks) > self._tasks_limit:

@@ -103,7 +103,7 @@ class _ProcessDisk(SimDisk):
         world.trace.add(world.now, TraceKind.DISK, machine.number)
 
 
-def _answer(answer: Future[T], function: Callable[[], T]) -> None:
+def _answer[T](answer: Future[T], function: Callable[[], T]) -> None:
     try:
         answer.set_result(function())
     except Exception as error:  # noqa: BLE001 (the caller that awaits `answer` gets the error)

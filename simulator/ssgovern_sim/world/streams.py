@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import collections
 from dataclasses import dataclass
-from typing import Final, TypeAlias
+from typing import Final
 
-Bytes: TypeAlias = bytes | bytearray | memoryview
+type Bytes = bytes | bytearray | memoryview
 
 # Read these constants as attributes of this module instead of importing them by name, because some
 # simulations override them.

@@ -6,9 +6,9 @@ The kernel side (`tcp`) refers to sockets only through these protocols.
 from __future__ import annotations
 
 import os
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
-Address: TypeAlias = tuple[str, int]
+type Address = tuple[str, int]
 
 
 class Acceptor(Protocol):

@@ -15,7 +15,7 @@ import logging
 import threading
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar, Unpack, cast
+from typing import Unpack, cast
 
 from ssgovern.asgi.graceful_shutdown import Stopping
 from ssgovern.asgi.server_loop import LoopSearch
@@ -43,8 +43,6 @@ from ssgovern.sdk.hooks.server_process import ServerProcess
 from ssgovern.sdk.hooks.serving import LISTENS_WITHIN_S, Options, ServedService
 from ssgovern.sdk.telemetry.reporter import flush_reports_soon
 
-A = TypeVar("A", bound=Callable[..., Awaitable[None]])
-
 _logger = logging.getLogger("ssgovern.asgi")
 
 _REQUESTS = frozenset({"http", "websocket"})
@@ -55,7 +53,7 @@ _running: set[_Lifespan] = set()
 """The runs of this process's applications that have begun and not ended."""
 
 
-def govern(
+def govern[A: Callable[..., Awaitable[None]]](
     app: A,
     registry: Registry | None = None,
     *,

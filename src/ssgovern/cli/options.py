@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import functools
 from collections.abc import Callable, Coroutine
-from typing import Concatenate, ParamSpec, TypeVar
+from typing import Concatenate
 
 import click
 from click.core import ParameterSource
@@ -21,11 +21,8 @@ from ssgovern.sdk.client.connecting.tls import Tls, TlsOption
 
 DEFAULT_SERVER = "127.0.0.1:7420"
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def tls_options(function: Callable[P, T]) -> Callable[P, T]:
+def tls_options[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Add the TLS options to a command; `tls_of` reads them."""
     given = (
         ("--tls-ca", "SS_GOVERN_TLS_CA", "CA of the nodes' certificates; turns TLS on."),
@@ -78,7 +75,7 @@ def target_of(options: dict[str, object]) -> Target:
     )
 
 
-def client_command(
+def client_command[**P](
     function: Callable[Concatenate[Target, P], Coroutine[object, object, int | None]],
 ) -> Callable[P, int]:
     """Make a coroutine a click callback that receives the shared options as a `Target`."""

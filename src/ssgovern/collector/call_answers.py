@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Collection, Sequence
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from ssgovern.capabilities.telemetry import answers, queries
 from ssgovern.capabilities.telemetry.answers import CallView
@@ -22,7 +22,6 @@ from ssgovern.collector.ingest.batch import CALLERS_VIEWS
 from ssgovern.collector.store.count_reads import CallTally
 from ssgovern.collector.views import counted_once
 
-T = TypeVar("T")
 Pair = tuple[str, str]
 
 _PARTLY_SHARE, _PARTLY_CALLS_MIN = 0.8, 20
@@ -47,7 +46,7 @@ class MergedCalls(NamedTuple):
         return figures_of(tallies, seconds, cells=self.cells)
 
 
-def cut(
+def cut[T](
     ordered: list[T], top: int, focus: queries.QueryFocus, rank: Callable[[T], Any]
 ) -> tuple[list[T], dict[str, Any]]:
     """Return the results to show, and the answer's fields about the others.

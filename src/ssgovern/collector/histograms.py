@@ -11,14 +11,11 @@ from collections.abc import Callable, Hashable, Iterable, Sequence
 from functools import cache
 from itertools import accumulate
 from operator import mul
-from typing import Any, TypeVar
+from typing import Any
 
 from ssgovern.capabilities.telemetry.answers import CallView
 from ssgovern.collector.ingest.batch import middle_s
 from ssgovern.collector.store.count_reads import CallTally
-
-T = TypeVar("T")
-K = TypeVar("K", bound=Hashable)
 
 CALLERS_FIRST = (CallView.CALLER, CallView.CALLEE, CallView.CALLER_SPANS, CallView.CALLEE_SPANS)
 CALLEES_FIRST = (CallView.CALLEE, CallView.CALLER, CallView.CALLEE_SPANS, CallView.CALLER_SPANS)
@@ -33,7 +30,7 @@ _FAILING_SHARE, _SLOW_CELL = 0.02, -32
 """The console's default bounds: 2 % of errors, and a p99 of 250 ms."""
 
 
-def grouped(items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
+def grouped[T, K: Hashable](items: Iterable[T], key: Callable[[T], K]) -> dict[K, list[T]]:
     """Group items by key."""
     groups: dict[K, list[T]] = defaultdict(list)
     for each in items:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ssgovern.capabilities.telemetry import answers, queries
 from ssgovern.collector import call_answers, log_answers, span_answers
@@ -20,10 +20,8 @@ from ssgovern.collector.views import summed_views
 from ssgovern.errors import NotFoundError
 from ssgovern.sdk.telemetry.quantities import QUANTITIES, STALE_MS, readings_of
 
-A = TypeVar("A", bound=answers.TelemetryAnswer)
 
-
-def merged(
+def merged[A: answers.TelemetryAnswer](
     query: queries.TelemetryQuery[A],
     partials: Sequence[PartialAnswer],
     missing: Sequence[answers.MissingCollector],
@@ -91,7 +89,7 @@ def merged(
     return cast("A", answer)
 
 
-def follow_up(
+def follow_up[A: answers.TelemetryAnswer](
     query: queries.TelemetryQuery[A], partials: Sequence[PartialAnswer]
 ) -> queries.TelemetryQuery[A] | None:
     """Return a second query whose partials give the answer, if these only prepare it."""

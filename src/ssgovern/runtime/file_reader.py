@@ -9,16 +9,13 @@ import errno
 import time
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from typing import Generic, TypeVar
 
 from ssgovern.runtime.threads import NativeThread
-
-T = TypeVar("T")
 
 _WAIT_S = 0.25
 
 
-def in_thread(work: Callable[[], T], name: str) -> Future[T]:
+def in_thread[T](work: Callable[[], T], name: str) -> Future[T]:
     """Run a function in a daemon thread. A pool's thread would keep the process from exiting."""
     future: Future[T] = Future()
     future.set_running_or_notify_cancel()
@@ -33,7 +30,7 @@ def in_thread(work: Callable[[], T], name: str) -> Future[T]:
     return future
 
 
-class FileReader(Generic[T]):
+class FileReader[T]:
     """Repeats one read in a thread. The read must change nothing that the loop uses."""
 
     def __init__(self, read: Callable[[], T]) -> None:

@@ -21,7 +21,7 @@ import time
 from _queue import SimpleQueue  # gevent replaces `queue.SimpleQueue` by one for greenlets
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Final, TypeAlias, TypeVar, TypeVarTuple
+from typing import Final, TypeVar, TypeVarTuple
 
 from ssgovern import limits
 from ssgovern.errors import StorageFailedError
@@ -41,7 +41,7 @@ _NOT_SUPPORTED: Final = frozenset({errno.EINVAL, errno.ENOTSUP, errno.EOPNOTSUPP
 """Errors that mean "call not supported". Any other sync failure may be data loss."""
 _NO_DIRECTORY_SYNC: Final = _NOT_SUPPORTED | {errno.EBADF}
 """Errors from file systems that cannot sync directories: some SMB, FUSE and NFS mounts."""
-_Job: TypeAlias = tuple[Callable[[], None], asyncio.Future[None]]
+type _Job = tuple[Callable[[], None], asyncio.Future[None]]
 
 
 class RealDisk:
@@ -326,7 +326,7 @@ def _resolve(future: asyncio.Future[None], failure: BaseException | None) -> Non
         future.set_exception(failure)
 
 
-def _open_with_reserve(open_it: Callable[[], T]) -> T:
+def _open_with_reserve[T](open_it: Callable[[], T]) -> T:
     """Open a file, temporarily raising the descriptor limit if it is exhausted.
 
     Otherwise client connections could use up all descriptors, and the node would stop when it next

@@ -57,7 +57,7 @@ def wait_for(event: threading.Event, timeout_s: float | None = None) -> bool:
     return event.is_set()
 
 
-def result_of(future: concurrent.futures.Future[T], timeout_s: float | None = None) -> T:
+def result_of[T](future: concurrent.futures.Future[T], timeout_s: float | None = None) -> T:
     """Wait for the result of a future that another system thread completes."""
     if not is_patched():
         return future.result(timeout_s)

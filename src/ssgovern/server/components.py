@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
 from functools import cache
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from ssgovern.components import Component, Descriptor, installed
 from ssgovern.errors import ConfigError
@@ -33,7 +33,7 @@ Settings = TypeVar("Settings", bound="Section | None")
 
 
 @dataclass(frozen=True, kw_only=True)
-class NodeComponents(Descriptor, Generic[Service, Settings]):
+class NodeComponents[Service, Settings: "Section | None"](Descriptor):
     """The node's part of a `Capability`."""
 
     part: Component[Callable[[], Part]] = None

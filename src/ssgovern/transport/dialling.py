@@ -16,12 +16,10 @@ import socket
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 from weakref import WeakKeyDictionary, WeakValueDictionary
 
 from ssgovern import limits
-
-P = TypeVar("P", bound=asyncio.Protocol)
 
 PATIENCE_S = 0.5
 """The connect timeout for every address but the last."""
@@ -56,7 +54,7 @@ def note_source(host: str, port: int, source: str | None) -> None:
         names.sources[host, port] = source.removeprefix("::ffff:")
 
 
-async def connect(make: Callable[[], P], host: str, port: int) -> P:
+async def connect[P: asyncio.Protocol](make: Callable[[], P], host: str, port: int) -> P:
     """Connect and return the protocol. The caller sets the overall timeout.
 
     Raises OSError and UnicodeError, like `loop.create_connection`.

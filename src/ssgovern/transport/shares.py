@@ -10,15 +10,11 @@ enough capacity. Memory is proportional to the slots in use.
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 from ssgovern import limits
 from ssgovern.errors import OverloadedError
 
-K = TypeVar("K")
 
-
-class Shares(Generic[K]):
+class Shares[K]:
     """Counts the slots that each client holds of one resource."""
 
     def __init__(self, room: int) -> None:

@@ -20,7 +20,7 @@ import logging
 import ssl
 from collections.abc import Callable, Iterable
 from enum import Enum, auto
-from typing import NamedTuple, Protocol, TypeVar, cast
+from typing import NamedTuple, Protocol, cast
 
 from ssgovern import limits
 from ssgovern.errors import Cause
@@ -41,7 +41,6 @@ OVERLOAD_ALERT = bytes((_ALERT, 3, 3, 0, 2, 2, 80))
 HELLO_HEADER = "tls_hello_header"
 """The name of a connection's extra information that holds the header of the first record."""
 
-P = TypeVar("P", bound=asyncio.Protocol)
 PlainAnswer = bytes | Callable[[asyncio.Transport, bytes], object]
 """The error for a plaintext client, or a function that takes over its socket and first bytes."""
 
@@ -511,7 +510,9 @@ def _closed_early(*, dialler: bool) -> str:
 # --- dialling and listening ----------------------------------------------------------------
 
 
-async def dial_tls(make: Callable[[], P], host: str, port: int, dialler: TlsDialler) -> P:
+async def dial_tls[P: asyncio.Protocol](
+    make: Callable[[], P], host: str, port: int, dialler: TlsDialler
+) -> P:
     """Connect, complete the handshake and return the application protocol.
 
     Raises TlsError, other OSErrors, and UnicodeError.

@@ -9,7 +9,6 @@ from collections.abc import Mapping
 from dataclasses import replace
 from functools import lru_cache
 from types import MappingProxyType
-from typing import TypeVar
 
 from google.protobuf.message import DecodeError, Message
 
@@ -17,8 +16,6 @@ from ssgovern.errors import InvalidArgumentError, SsGovernError, error_from_wire
 from ssgovern.model import Instance, Pattern, Reach, ServiceKey, Status
 from ssgovern.model.health import CheckKind, CheckState, HealthCheck
 from ssgovern.wire.pb import model_pb2, native_pb2
-
-M = TypeVar("M", bound=Message)
 
 MALFORMED = (DecodeError, UnicodeDecodeError)
 """Exceptions from parsing invalid bytes. Pure-Python protobuf (used on Alpine) raises
@@ -28,7 +25,7 @@ UnicodeDecodeError for invalid UTF-8.
 _STATUSES = {int(status): status for status in Status}
 
 
-def decode(kind: type[M], body: bytes) -> M:
+def decode[M: Message](kind: type[M], body: bytes) -> M:
     """Parse a body. Raises InvalidArgumentError if it is truncated, mutated or not UTF-8."""
     try:
         return kind.FromString(body)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Any, TypeVar
+from typing import Any
 
 from google.protobuf.descriptor import FieldDescriptor
 from google.protobuf.message import Message
@@ -13,8 +13,6 @@ from ssgovern.model import ShardId
 from ssgovern.wire.codec import encode
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import log_pb2, metadata_pb2, model_pb2, native_pb2, peer_pb2
-
-M = TypeVar("M", bound=Message)
 
 KEY = model_pb2.ServiceKey(namespace="prod", group="default", service="订单")
 ID = bytes(range(16))
@@ -159,7 +157,7 @@ def is_repeated(field: FieldDescriptor) -> bool:
     return field.label == field.LABEL_REPEATED
 
 
-def filled(message: M, **given: object) -> M:
+def filled[M: Message](message: M, **given: object) -> M:
     """Fill each scalar field of a message with a fixed value based on its type and number."""
     for field in message.DESCRIPTOR.fields:
         if field.name in given or field.message_type is not None:

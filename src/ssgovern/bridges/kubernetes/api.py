@@ -9,7 +9,7 @@ import asyncio
 import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn
 
 import httpx
 
@@ -25,8 +25,6 @@ _WATCH_S = 30
 _RETRY_S = 2.0
 _PAUSES_S, _PAUSE_S_MAX = (0.5, 1.0, 2.0, 4.0, 8.0), 30.0
 _MESSAGE_CHARS = 400
-
-T = TypeVar("T")
 
 
 class KubeRefusedError(OldRegistryError):
@@ -46,7 +44,7 @@ class KubeBusyError(OldRegistryDownError):
         self.retry_after_s = float(retry_after) if retry_after.isdecimal() else 0.0
 
 
-async def patiently(requests: Callable[[], Awaitable[T]], note: Callable[[str], None]) -> T:
+async def patiently[T](requests: Callable[[], Awaitable[T]], note: Callable[[str], None]) -> T:
     """Run requests that are safe to repeat, again while the API server is busy or away."""
     for pause_s in _PAUSES_S:
         try:

@@ -9,7 +9,7 @@ import threading
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -45,14 +45,12 @@ from ssgovern.model import check_name, instance_id
 from ssgovern.model.hosts import is_any
 from ssgovern.server.api.cluster_client import ClusterClient
 
-F = TypeVar("F", bound=Callable[..., Any])
-
 _TTL_S = limits.LEASE_TTL_MS_MIN / 1000, limits.LEASE_TTL_MS_MAX / 1000
 _TIMEOUT_S = 10.0
 _OBJECT_NAME = re.compile(r"[a-z0-9]([-a-z0-9.]{0,251}[a-z0-9])?")
 
 
-def _access_options(function: F) -> F:
+def _access_options[F: Callable[..., Any]](function: F) -> F:
     function = click.option("--context", metavar="NAME", help="The kubeconfig's context.")(function)
     return click.option(
         "--kubeconfig", metavar="PATH", help="[default: as kubectl, or the pod's service account]"

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
-KubeObject: TypeAlias = dict[str, Any]
+type KubeObject = dict[str, Any]
 
 IMPORT = "ss-govern/import"
 EXPORTED_BY = "ss-govern/exported-by"

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 from click.core import ParameterSource
@@ -32,10 +32,8 @@ from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
 from ssgovern.protocols.nacos.names import NACOS_GROUP, PUBLIC, our_group, their_group
 from ssgovern.runtime.real import RealRuntime
 
-F = TypeVar("F", bound=Callable[..., Any])
 
-
-def _bridge_options(function: F) -> F:
+def _bridge_options[F: Callable[..., Any]](function: F) -> F:
     ttl_s = limits.LEASE_TTL_MS_MIN / 1000, limits.LEASE_TTL_MS_MAX / 1000
     declared: list[Callable[[F], F]] = [
         click.argument("url"),

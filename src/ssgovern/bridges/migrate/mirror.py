@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterable, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from ssgovern.bridges.migrate.copies import (
     ServiceAddress,
@@ -46,7 +46,7 @@ class RemoveCopy(NamedTuple):
     why: str = ""
 
 
-CopyChange: TypeAlias = PutCopy | RemoveCopy
+type CopyChange = PutCopy | RemoveCopy
 
 
 class TargetTraits(NamedTuple):

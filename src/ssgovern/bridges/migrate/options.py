@@ -53,7 +53,7 @@ def patterns_option(name: str, variable: str, text: str) -> Callable[[F], F]:
     )
 
 
-def login_options(function: F) -> F:
+def login_options[F: Callable[..., Any]](function: F) -> F:
     """Declare `--credentials-file` and `--old-ca`."""
     old_ca = click.option("--old-ca", metavar="PATH", help="CA of the old registry's certificate.")
     credentials = click.option(

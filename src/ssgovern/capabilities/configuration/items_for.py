@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, S
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from google.protobuf.message import Message
 from starlette.datastructures import QueryParams
@@ -72,10 +72,10 @@ PUBLISH, APPROVE = guards.PUBLISH.right, guards.APPROVE.right
 NEWEST = (1 << 64) - 1
 """A version number higher than any real one."""
 
-_Paged: TypeAlias = (
+_Paged = (
     pb.ListConfigRequest | pb.FindConfigRequest | pb.CountConfigRequest | pb.ConfigProposalsRequest
 )
-_Listing: TypeAlias = _Paged | pb.ListConfigGroupsRequest
+_Listing = _Paged | pb.ListConfigGroupsRequest
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ so numbers are never reused; a proposal is either pending or closed, and a close
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from ssgovern.errors import LimitExceededError
 from ssgovern.model import ServiceKey
@@ -15,7 +15,7 @@ from ssgovern.sdk.configuration import limits
 from ssgovern.wire.codec import encode
 from ssgovern.wire.pb import configuration_pb2 as pb
 
-Status: TypeAlias = pb.ConfigProposalStatus
+Status = pb.ConfigProposalStatus
 
 
 class StoredProposal(NamedTuple):

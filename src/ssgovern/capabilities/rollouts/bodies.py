@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypeVar
+from typing import Literal
 
 from pydantic import ConfigDict, Field, ValidationError
 
@@ -10,8 +10,6 @@ from ssgovern.capabilities.rollouts.model import RolloutPlan, Text
 from ssgovern.capabilities.rollouts.states.machine import Command
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.server.api.http.parameters import Ask, Name
-
-A = TypeVar("A", bound=Ask)
 
 
 class RolloutAsk(Ask, RolloutPlan):
@@ -58,7 +56,7 @@ class RolloutApprovalAsk(Ask):
     number: int = Field(ge=1, description="the rollout that you have looked at")
 
 
-def parsed(kind: type[A], given: bytes | dict[str, object]) -> A:
+def parsed[A: Ask](kind: type[A], given: bytes | dict[str, object]) -> A:
     """Read a request from JSON or from a form's fields. Raises InvalidArgumentError."""
     try:
         if isinstance(given, bytes):

@@ -6,7 +6,7 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from ssgovern.bilingual import LANGUAGES, Language, Text, in_both
 from ssgovern.capabilities.rollouts import limits, summary, wording
@@ -43,8 +43,6 @@ from ssgovern.errors import DeadlineExceededError
 from ssgovern.model import Instance, ServiceKey
 from ssgovern.sdk.calls.records.counts import CELLS_PER_DOUBLING
 from ssgovern.server.api.cluster_client import ClusterClient
-
-T = TypeVar("T")
 
 _ALARM_STALLS, _CALLER_STALLS = 1_000, -1_000
 """These stalls are numbered apart from the steps, so that each is told."""
@@ -298,7 +296,7 @@ class TelemetryObserver:
         await AlarmOperations(self._telemetry, self._cluster, None).notify(notice)
 
 
-async def in_time(call: Awaitable[T]) -> T:
+async def in_time[T](call: Awaitable[T]) -> T:
     """Wait for an `Observer`, but not for long. Raises DeadlineExceededError."""
     try:
         async with asyncio.timeout(limits.ROLLOUT_COLLECTOR_MS / 1000):

@@ -7,7 +7,7 @@ import json
 import re
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from typing import Any, TypeVar
+from typing import Any
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import jaeger, queries
@@ -26,14 +26,14 @@ from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, ApiRequest
 from ssgovern.server.api.http.sse import event_bytes
 from ssgovern.server.service.access import Principal
 
-A = TypeVar("A", bound=TelemetryAnswer)
-
 _EXPOSITION = "text/plain; version=0.0.4; charset=utf-8"
 _ALL = "; all of them as text/event-stream"
 _TRACE_ID = re.compile(PRINTED_ID)
 
 
-async def ask(backend: Backend, who: Principal | None, query: queries.TelemetryQuery[A]) -> A:
+async def ask[A: TelemetryAnswer](
+    backend: Backend, who: Principal | None, query: queries.TelemetryQuery[A]
+) -> A:
     """Answer a query for the services that the principal may see.
 
     Raises PermissionDeniedError, UnavailableError if no collector answers, or the query's error.

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal
 
 import durationpy
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
@@ -23,8 +23,6 @@ from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.operation import FORWARDED, Handle, Operation
 from ssgovern.server.api.http.parameters import Name, Query
 from ssgovern.server.api.http.request import ApiRequest
-
-A = TypeVar("A", bound=answers.TelemetryAnswer)
 
 _TAGS = {
     "error": "failed",
@@ -239,7 +237,7 @@ def _only(hit: answers.SpanSummary) -> answers.WholeTrace:
 # --- operations ----------------------------------------------------------------------------
 
 
-async def _ask(
+async def _ask[A: answers.TelemetryAnswer](
     context: ApiContext, request: ApiRequest, kind: type[queries.TelemetryQuery[A]], **fields: Any
 ) -> A:
     try:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Annotated, Any, ClassVar, Generic, Literal, Self, TypeVar
+from typing import Annotated, Any, ClassVar, Literal, Self, TypeVar
 
 from pydantic import AfterValidator, BaseModel, ConfigDict, Field, PrivateAttr
 
@@ -70,7 +70,7 @@ class QueryFocus(BaseModel):
     """Whether a person waits for the answer, so that an overloaded collector runs it first."""
 
 
-class TelemetryQuery(Query, Generic[A]):
+class TelemetryQuery[A: answers.TelemetryAnswer](Query):
     """A query about one namespace and one range of time, whose answer has the type `A`."""
 
     kind: ClassVar[str]

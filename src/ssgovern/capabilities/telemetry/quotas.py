@@ -9,9 +9,6 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 NAMESPACE_FACTOR = 9
 """A namespace may have this many times the free places, which is at most 90 % of all."""
@@ -47,7 +44,7 @@ class SharedRoom:
                 del self._used[owner]
 
 
-def in_turns(items: Iterable[T], owner_of: Callable[[T], Hashable]) -> list[T]:
+def in_turns[T](items: Iterable[T], owner_of: Callable[[T], Hashable]) -> list[T]:
     """Return the first item of each owner, then the second of each, and so on."""
     seen = Counter[Hashable]()
 

@@ -5,13 +5,11 @@ from __future__ import annotations
 from collections.abc import Hashable
 from heapq import heappop, heappush
 from itertools import islice
-from typing import Generic, TypeVar
 
-K = TypeVar("K", bound=Hashable)
 _SLOT_MS = 250
 
 
-class Timers(Generic[K]):
+class Timers[K: Hashable]:
     """At most one timer for each key. A timer is never early, and at most one slot late."""
 
     def __init__(self) -> None:

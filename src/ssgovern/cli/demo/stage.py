@@ -8,7 +8,7 @@ import textwrap
 import time
 from collections.abc import Awaitable, Callable, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import click
 
@@ -18,8 +18,6 @@ from ssgovern.cli.demo.steps import DEFAULT_PORT, HOST, command, print_result, s
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.output import toned
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE
-
-T = TypeVar("T")
 
 PLACE = f"{DEFAULT_NAMESPACE}/{DEFAULT_GROUP}"
 _LINE_CHARS = 90
@@ -112,7 +110,7 @@ class Stage:
         print_link("In the console", self.console + path)
 
 
-async def wait_for(what: str, look: Callable[[], Awaitable[T | None]]) -> T:
+async def wait_for[T](what: str, look: Callable[[], Awaitable[T | None]]) -> T:
     """Return the first result of `look` that is true."""
     deadline_s = time.monotonic() + _WAIT_S
     while not (found := await look()):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Sequence
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from google.protobuf.message import Message
 
@@ -26,8 +26,6 @@ from ssgovern.server.service.placement import mask_of, mask_to_wire
 from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2
-
-M = TypeVar("M", bound=Message)
 
 
 class DoctorVisit(NamedTuple):
@@ -62,7 +60,7 @@ DoctorCheck = Callable[[DoctorVisit], AsyncIterator[Finding]]
 """Yields warnings and advice. Users' text may be only in `detail`, which bundles leave out."""
 
 
-async def ask_every_node(
+async def ask_every_node[M: Message](
     registry: Registry, type_: int, request: Message, answer: type[M]
 ) -> list[M]:
     """Return the responses of the nodes that answer. Other checks name those that do not."""
@@ -78,7 +76,7 @@ async def namespaces_of(registry: Registry) -> list[str]:
     return list(dict.fromkeys([registry.namespace, DEFAULT_NAMESPACE, *sorted(used)]))
 
 
-async def ask_every_primary(
+async def ask_every_primary[M: Message](
     registry: Registry, type_: int, request: Callable[..., Message], answer: type[M]
 ) -> list[M]:
     """Send each primary `request(shards=ITS_MASK)`. Leaves out shards that move or are unserved."""

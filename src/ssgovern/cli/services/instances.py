@@ -5,7 +5,6 @@ from __future__ import annotations
 import functools
 import sys
 from collections.abc import Callable
-from typing import TypeVar
 
 import click
 
@@ -35,8 +34,6 @@ from ssgovern.model import Instance, LogPosition, Status
 from ssgovern.model.health import HealthCheck
 from ssgovern.sdk.client.registering.presence import Place
 from ssgovern.sdk.client.registry import Registry
-
-T = TypeVar("T")
 
 _STATUSES = [status.name.lower() for status in Status]
 
@@ -83,7 +80,7 @@ _wait_option = click.option(
 )
 
 
-def instance_options(function: Callable[..., T], *, needs_port: bool = True) -> Callable[..., T]:
+def instance_options[T](function: Callable[..., T], *, needs_port: bool = True) -> Callable[..., T]:
     """Add the options that describe an instance to a command.
 
     The command receives the port as `port`, and the other options bundled as `place`.

@@ -14,7 +14,6 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
     AlarmRecord,
     AlarmSilence,
     Notice,
-    R,
     StoredSilences,
     SwitchHold,
 )
@@ -112,7 +111,9 @@ class RealAlarmCluster:
         wanted = bodies.ChangesAsk(namespace=namespace, service=service, at_ms=at_ms, alarm=alarm)
         return await self._ask_node("alarm_changes", wanted, bodies.ChangeList)
 
-    async def _ask_node(self, operation: str, wanted: AlarmRecord, kind: type[R]) -> R:
+    async def _ask_node[R: AlarmRecord](
+        self, operation: str, wanted: AlarmRecord, kind: type[R]
+    ) -> R:
         request = pb.AlarmsRequest(request_json=wanted.model_dump_json().encode())
         response = await self._registry.capability("telemetry").ask(
             operation, request, pb.TelemetryQueryResponse, repeatable=True

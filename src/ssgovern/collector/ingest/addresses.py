@@ -13,14 +13,11 @@ from __future__ import annotations
 import socket
 from collections.abc import Callable, Hashable
 from functools import lru_cache
-from typing import Generic, TypeVar
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.model.hosts import is_loopback
 from ssgovern.sdk.telemetry.abandoned import AbandonedCalls
 
-K = TypeVar("K")
-V = TypeVar("V")
 AddressPlace = tuple[str, str, str]
 """An address together with the scope in which it is valid: (namespace, address, caller).
 
@@ -34,7 +31,7 @@ Another service may have taken the address over in the meantime.
 """
 
 
-class RecentTable(Generic[K, V]):
+class RecentTable[K, V]:
     """A bounded table that forgets its oldest keys.
 
     It holds at most `most` keys, and always keeps the `most // 2` keys that were written last.

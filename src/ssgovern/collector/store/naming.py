@@ -7,7 +7,7 @@ therefore get several numbers over time. That is harmless, because queries group
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, Generic, TypeVar
+from typing import Any, TypeVar
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallView
@@ -59,7 +59,7 @@ class InstancePlaces:
                 del self._seen_s[service]
 
 
-class NameTable(Generic[N]):
+class NameTable[N: tuple[object, ...]]:
     """The numbers of one kind of name. A name ends after one to two times `idle_s` without use."""
 
     def __init__(self, places: int, idle_s: int, owner_of: Callable[[N], tuple[str, str]]) -> None:

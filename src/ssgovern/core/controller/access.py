@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError
@@ -42,8 +42,6 @@ TOKEN_HASH_BYTES = 32
 _PER_PART = 100
 """The maximum number of users or tokens in one log entry. Each takes at most 2 KiB."""
 _ROLES_BYTES_PER_PART = 192 << 10
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -215,7 +213,7 @@ class AccessState:
 EMPTY_ACCESS = AccessState()
 
 
-def _merged(
+def _merged[T](
     before: Mapping[str, T], upserted: Mapping[str, T], removed: Sequence[str]
 ) -> Mapping[str, T]:
     if not upserted and not removed:

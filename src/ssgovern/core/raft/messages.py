@@ -6,12 +6,12 @@ another cluster or node.
 
 from __future__ import annotations
 
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from ssgovern.core.raft.membership import RaftConfig
 from ssgovern.model import NodeId
 
-Payload: TypeAlias = bytes | RaftConfig | None
+type Payload = bytes | RaftConfig | None
 """A command, a membership change, or None for a new leader's no-op entry."""
 
 
@@ -192,7 +192,7 @@ class TimeoutNow(NamedTuple):
     term: int
 
 
-Message: TypeAlias = (
+type Message = (
     PreVote
     | PreVoteAnswer
     | Vote

@@ -10,14 +10,14 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable
 from enum import StrEnum
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.core.raft.log import RaftLog
 from ssgovern.core.raft.messages import HardState, Message
 from ssgovern.model import NodeId
 
-Jitter: TypeAlias = Callable[[int], int]
+type Jitter = Callable[[int], int]
 """Returns a random number in [0, n), like `randrange`."""
 
 STORY_LINES_MAX = 64

@@ -258,5 +258,5 @@ def _evidence_window_ms(census: Census) -> float:
     )
 
 
-def _since(times_ms: dict[T, float], since_ms: float) -> dict[T, float]:
+def _since[T](times_ms: dict[T, float], since_ms: float) -> dict[T, float]:
     return {key: time_ms for key, time_ms in times_ms.items() if time_ms > since_ms}

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Generic, TypeVar
+from typing import TypeVar
 
 from ssgovern import limits
 from ssgovern.model import SHARDS, Pattern, Reach, ServiceKey, ShardId, shard_of
@@ -58,7 +58,7 @@ def within(target: Target, reach: Reach | None) -> Target:
     return replace(target, reach=reach)
 
 
-class SubscriptionTable(Generic[S]):
+class SubscriptionTable[S]:
     """All subscriptions of a node, indexed by target."""
 
     def __init__(self) -> None:
@@ -227,12 +227,12 @@ class SubscriptionTable(Generic[S]):
         assert sum(map(len, self._exact_of_shard)) == len(self._exact)
 
 
-def _with_prefix(patterns: _Patterns[S, V], pattern: Pattern) -> dict[S, V]:
+def _with_prefix[S, V](patterns: _Patterns[S, V], pattern: Pattern) -> dict[S, V]:
     prefixes = patterns.setdefault((pattern.namespace, pattern.group), {})
     return prefixes.setdefault(pattern.prefix, {})
 
 
-def _forget_empty(patterns: _Patterns[S, V], pattern: Pattern) -> None:
+def _forget_empty[S, V](patterns: _Patterns[S, V], pattern: Pattern) -> None:
     prefixes = patterns[pattern.namespace, pattern.group]
     if not prefixes[pattern.prefix]:
         del prefixes[pattern.prefix]
@@ -240,7 +240,7 @@ def _forget_empty(patterns: _Patterns[S, V], pattern: Pattern) -> None:
             del patterns[pattern.namespace, pattern.group]
 
 
-def _matching(patterns: Mapping[tuple[str, str], dict[str, V]], key: ServiceKey) -> list[V]:
+def _matching[V](patterns: Mapping[tuple[str, str], dict[str, V]], key: ServiceKey) -> list[V]:
     prefixes = patterns.get((key.namespace, key.group))
     if prefixes is None:
         return []
@@ -252,7 +252,7 @@ def _matching(patterns: Mapping[tuple[str, str], dict[str, V]], key: ServiceKey)
     return [prefixes[prefix] for prefix in beginnings if prefix in prefixes]
 
 
-def _drop(audience: dict[S, int], subscriber: S) -> bool:
+def _drop[S](audience: dict[S, int], subscriber: S) -> bool:
     if audience[subscriber] > 1:
         audience[subscriber] -= 1
         return False

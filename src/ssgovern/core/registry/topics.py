@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import deque
-from typing import Any, Generic, Literal, NamedTuple, Protocol, TypeVar
+from typing import Any, Literal, NamedTuple, Protocol
 
 from ssgovern import limits
 from ssgovern.model import ServiceKey
@@ -23,13 +23,11 @@ class Document(Protocol):
         """The bytes sent to subscribers."""
 
 
-D = TypeVar("D", bound=Document)
-
 HistoryItem = tuple[int, str, bytes | None]
 """One change of one document: revision, id, and new bytes (None if removed)."""
 
 
-class Topic(Generic[D]):
+class Topic[D: Document]:
     """A set of documents; the unit of subscription."""
 
     __slots__ = ("documents", "history", "key", "revision")
@@ -97,10 +95,7 @@ class CatchUp(NamedTuple):
     removed: list[str]
 
 
-T = TypeVar("T", bound=Topic[Any])
-
-
-class Topics(Generic[T]):
+class Topics[T: Topic[Any]]:
     """The topics that a capability keeps in one shard."""
 
     __slots__ = ("_changed", "_history", "history_floor", "topics")

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from typing import Final, NamedTuple, Protocol, TypeAlias
+from typing import Final, NamedTuple, Protocol
 
 from ssgovern.core.replication.proposals import Proposal
 from ssgovern.model import LogPosition, NodeId, ShardId
@@ -159,7 +159,7 @@ class Fenced:
     epoch: int
 
 
-Message: TypeAlias = AppendEntries | InstallSnapshot | Appended | Mismatch | Fenced
+type Message = AppendEntries | InstallSnapshot | Appended | Mismatch | Fenced
 
 
 # --- effects --------------------------------------------------------------------------------
@@ -243,9 +243,7 @@ class ProposeInSync:
     in_sync: tuple[Member, ...]
 
 
-Effect: TypeAlias = (
-    Send | SendSnapshot | Persist | Install | Apply | Commit | StepDown | ProposeInSync
-)
+type Effect = Send | SendSnapshot | Persist | Install | Apply | Commit | StepDown | ProposeInSync
 
 ACKS_ALL: Final = 0
 """The `acks` value with which an entry commits only once every in-sync member holds it."""

@@ -23,7 +23,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterable, Sequence
 from itertools import starmap
-from typing import Final, TypeAlias
+from typing import Final
 
 from ssgovern import limits
 from ssgovern.compiled import twin
@@ -33,16 +33,16 @@ from ssgovern.core.storage.format import ENTRY, LogEntry
 from ssgovern.errors import RemoteProtocolError
 from ssgovern.model import SHARDS, LogPosition, NodeId, ShardId
 
-Run: TypeAlias = tuple[ShardId, int, int, int, Sequence[LogItem]]
+type Run = tuple[ShardId, int, int, int, Sequence[LogItem]]
 """Consecutive entries of one shard: (shard, epoch, after, committed, entries).
 
 The entries follow revision `after`. They were all written in `epoch`, and so was the entry at
 revision `after`. `committed` is the primary's commit position. A run without entries only announces
 that position, and needs no acknowledgement.
 """
-ReceivedRun: TypeAlias = tuple[ShardId, int, int, int, list[LogEntry]]
+type ReceivedRun = tuple[ShardId, int, int, int, list[LogEntry]]
 """A decoded `Run`. The same entry objects go to the shard's log and to the WAL."""
-Held: TypeAlias = tuple[ShardId, int, int, int]
+type Held = tuple[ShardId, int, int, int]
 """A replica's acknowledgement of a run.
 
 The fields are the shard, the epoch, the last revision that is on the replica's disk, and the

@@ -6,7 +6,6 @@ import hashlib
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeVar
 
 import click
 
@@ -15,10 +14,8 @@ from ssgovern.cli.options import Target
 from ssgovern.gateway.envoy.directory import AgentDirectory
 from ssgovern.sdk.client.registry import OnConnection, Registry
 
-F = TypeVar("F", bound=Callable[..., object])
 
-
-def envoy_options(function: F) -> F:
+def envoy_options[F: Callable[..., object]](function: F) -> F:
     """Add `--envoy`, `--state-dir` and `--upstream-ca`."""
     function = click.option(
         "--upstream-ca",
@@ -43,7 +40,7 @@ def envoy_options(function: F) -> F:
     )(function)
 
 
-def proxy_options(function: F) -> F:
+def proxy_options[F: Callable[..., object]](function: F) -> F:
     """Add `--proxy-port` and the options of `envoy_options`."""
     return click.option(
         "--proxy-port",

@@ -10,7 +10,7 @@ import re
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from ssgovern.gateway.compiling.model import Resource
 from ssgovern.model.hosts import network_in
@@ -51,7 +51,7 @@ class Opposite:
     part: Condition
 
 
-Condition: TypeAlias = bool | HeaderTest | Every | Opposite
+type Condition = bool | HeaderTest | Every | Opposite
 Alternative = dict[HeaderTest, bool]
 """Tests, each with the result that it must have."""
 PropertyTest = Callable[[str, Patterns], Condition]

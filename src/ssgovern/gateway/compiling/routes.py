@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import accumulate, product
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ssgovern.gateway.compiling.browsers import Visitors, keeps_browsers, visitors_of
 from ssgovern.gateway.compiling.clusters import MARKED_RESPONSE, Selector, ServiceClusters
@@ -35,8 +35,6 @@ from ssgovern.sdk.calls.plans import DEFAULT_CALL, DEFAULT_EJECTION
 from ssgovern.sdk.rules.language import model
 from ssgovern.sdk.rules.language.matching import compile_patterns, split_negated
 
-_R = TypeVar("_R", bound=model.Rule)
-
 FAULT_FILTER = "envoy.filters.http.fault"
 UNDECIDED = "ssg-undecided"
 """A cluster that never exists. A request that the script leaves on an entrance's route gets 503."""
@@ -56,9 +54,11 @@ GRPC_RETRIES = {
 """The codes after which gRPC can retry, with the statuses by which rules name them."""
 
 
-def in_turn(rules: Iterable[_R], test: PropertyTest, default: _R) -> list[tuple[Condition, _R]]:
+def in_turn[R: model.Rule](
+    rules: Iterable[R], test: PropertyTest, default: R
+) -> list[tuple[Condition, R]]:
     """Return the rules that can be the first match, with their conditions."""
-    found: list[tuple[Condition, _R]] = []
+    found: list[tuple[Condition, R]] = []
     for rule in (*rules, default):
         if (condition := condition_of(rule.match, test)) is not False:
             found.append((condition, rule))

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import starmap
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ssgovern.gateway.compiling.model import CompiledService, Series, digest
 from ssgovern.gateway.reporting.statistics import Abandoned, Hosts, Responses, cell_of
@@ -31,7 +31,6 @@ from ssgovern.sdk.calls.records.counts import (
 from ssgovern.sdk.calls.records.state import CalledInstance
 from ssgovern.sdk.rules.limits import ROUTE_CHARS_MAX
 
-_K = TypeVar("_K")
 _FAILED, _GOOD = 5, 2
 _AT_ONCE = {cell_of(0.5): 1}
 
@@ -57,7 +56,7 @@ class _Cluster(NamedTuple):
     """Attempts that hosts had counted before routes did, because hosts are read later."""
 
 
-def divided(total: int, weights: Mapping[_K, int]) -> dict[_K, int]:
+def divided[K](total: int, weights: Mapping[K, int]) -> dict[K, int]:
     """Divide a whole number in proportion to weights, leaving out the parts that are zero."""
     whole, reached, given, parts = sum(weights.values()), 0, 0, {}
     for key, weight in weights.items() if whole else ():
@@ -293,6 +292,6 @@ def _take(cells: Counter[int] | None, count: int) -> int:
     return taken.total()
 
 
-def _add(into: dict[_K, Counter[int]], key: _K, count: int, cells: Mapping[int, int]) -> None:
+def _add[K](into: dict[K, Counter[int]], key: K, count: int, cells: Mapping[int, int]) -> None:
     if count:
         into.setdefault(key, Counter()).update(divided(count, cells or _AT_ONCE))

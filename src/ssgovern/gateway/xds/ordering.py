@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from ssgovern.gateway.xds.resources import ResourceKey, ResourceKind
 
@@ -31,7 +31,7 @@ class EncodedResource(NamedTuple):
     """Whether these are a cluster's endpoints, and there are none."""
 
 
-Catalogue: TypeAlias = Mapping[ResourceKind, Mapping[str, EncodedResource]]
+type Catalogue = Mapping[ResourceKind, Mapping[str, EncodedResource]]
 
 
 class XdsPush(NamedTuple):

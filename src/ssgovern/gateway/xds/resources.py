@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 ADS = {"ads": {}, "resource_api_version": "V3", "initial_fetch_timeout": "0s"}
 """The source of every resource. Without the timeout, Envoy never takes "unknown" for "empty"."""
@@ -33,8 +33,8 @@ class ResourceKey(NamedTuple):
     name: str
 
 
-Json: TypeAlias = Mapping[str, Any]
-Resources: TypeAlias = Mapping[ResourceKey, Json]
+type Json = Mapping[str, Any]
+type Resources = Mapping[ResourceKey, Json]
 
 
 def keyed(

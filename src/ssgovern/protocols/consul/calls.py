@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import zlib
 from collections.abc import Awaitable, Callable, Mapping
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.protocols.consul import limits
@@ -117,8 +117,8 @@ class ConsulCall(NamedTuple):
         return (self.request.raw_path, *pairs)
 
 
-ConsulHandler: TypeAlias = Callable[[ConsulCall], Awaitable[Response]]
-ConsulRoute: TypeAlias = tuple[str, str, ConsulHandler]
+type ConsulHandler = Callable[[ConsulCall], Awaitable[Response]]
+type ConsulRoute = tuple[str, str, ConsulHandler]
 """A route: its HTTP methods, its path after `/v1/`, and its handler."""
 
 

@@ -11,7 +11,7 @@ import math
 import uuid
 from collections.abc import Iterable
 from functools import cached_property
-from typing import Any, TypeAlias
+from typing import Any
 
 from ssgovern.protocols.consul import names
 from ssgovern.protocols.consul.definitions import (
@@ -31,7 +31,7 @@ from ssgovern.protocols.consul.filters import ANY_KEY
 from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.wire.pb import model_pb2
 
-Json: TypeAlias = dict[str, Any]
+type Json = dict[str, Any]
 
 PROTOCOL = "consul"
 REASON = "maintenance.reason"

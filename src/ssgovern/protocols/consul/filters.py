@@ -10,12 +10,12 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from typing import NoReturn, TypeAlias
+from typing import NoReturn
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.protocols.consul import limits
 
-Predicate: TypeAlias = Callable[[Mapping[str, object]], bool]
+type Predicate = Callable[[Mapping[str, object]], bool]
 
 ANY_KEY = "*"
 """Stands for any key. Filters are checked against a sample document, in which this key marks an

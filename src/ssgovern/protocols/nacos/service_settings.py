@@ -10,7 +10,7 @@ import asyncio
 import logging
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.errors import InvalidArgumentError, LimitExceededError, NotFoundError, SsGovernError
@@ -25,7 +25,7 @@ from ssgovern.wire.pb import configuration_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.nacos")
 
-SettingsTopic: TypeAlias = CachedTopic[pb.ConfigVersion]
+type SettingsTopic = CachedTopic[pb.ConfigVersion]
 NO_CHECKER = "NONE"
 _SUFFIX, _CHECKERS = "/nacos-service.json", "healthCheckers"
 

@@ -7,7 +7,6 @@ applications or profiles has the strongest one last, as a request does.
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TypeAlias
 
 from ssgovern.capabilities.configuration.content.spring_files import (
     EXTENSIONS,
@@ -21,7 +20,7 @@ from ssgovern.sdk.configuration.tree import relaxed
 
 SHARED, DEFAULT_PROFILE = "application", "default"
 
-Files: TypeAlias = Mapping[str, Sequence[SpringDocument]]
+type Files = Mapping[str, Sequence[SpringDocument]]
 """The documents of each item that exists."""
 
 

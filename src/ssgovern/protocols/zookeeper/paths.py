@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import TypeAlias
 from urllib.parse import quote_plus, unquote_plus
 
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
@@ -56,7 +55,7 @@ class ItemPath:
     key: ServiceKey
 
 
-Place: TypeAlias = FixedFolder | InstancePath | ItemPath | None
+type Place = FixedFolder | InstancePath | ItemPath | None
 
 
 def category_of(service: str) -> str:

@@ -13,17 +13,15 @@ import functools
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine
 from types import TracebackType
-from typing import Any, Concatenate, Generic, ParamSpec, Protocol, Self, TypeVar
+from typing import Any, Concatenate, Protocol, Self, TypeVar
 
 from ssgovern.errors import ClosedError
 from ssgovern.sdk.blocking.thread import LoopThread
 
 I_co = TypeVar("I_co", covariant=True)
 I = TypeVar("I")  # noqa: E741 - the inner, asynchronous object
-P = ParamSpec("P")
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)
-S = TypeVar("S")
 
 
 class Blocking(Protocol[I_co]):
@@ -33,7 +31,7 @@ class Blocking(Protocol[I_co]):
         """Return the thread and the wrapped object. Raises ClosedError if not open yet."""
 
 
-class Wrapper(Generic[I]):
+class Wrapper[I]:
     """A blocking object around an asynchronous one."""
 
     def __init__(self, thread: LoopThread, inner: I) -> None:
@@ -119,7 +117,9 @@ def reads(kind: type, name: str, *, on_loop: bool = False) -> Attribute[Any]:
     return property(read_on_loop if on_loop else read, doc=doc)
 
 
-def runs(method: Callable[Concatenate[I, P], T]) -> Callable[Concatenate[Blocking[I], P], T]:
+def runs[I, **P, T](
+    method: Callable[Concatenate[I, P], T],
+) -> Callable[Concatenate[Blocking[I], P], T]:
     """Wrap a synchronous method: run it in the client's thread."""
 
     @functools.wraps(method)
@@ -130,7 +130,7 @@ def runs(method: Callable[Concatenate[I, P], T]) -> Callable[Concatenate[Blockin
     return call
 
 
-def closes(method: Callable[[S], None]) -> Callable[[S], None]:
+def closes[S](method: Callable[[S], None]) -> Callable[[S], None]:
     """Make a blocking `close` a no-op once the client is closed, and in a forked child."""
 
     @functools.wraps(method)
@@ -141,7 +141,7 @@ def closes(method: Callable[[S], None]) -> Callable[[S], None]:
     return call
 
 
-def waits(
+def waits[I, **P, T](
     method: Callable[Concatenate[I, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Blocking[I], P], T]:
     """Wrap a coroutine method: block until it returns."""
@@ -155,7 +155,7 @@ def waits(
     return call
 
 
-def waits_for(
+def waits_for[T, S, I, **P](
     kind: Callable[[LoopThread, T], S],
     method: Callable[Concatenate[I, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[Blocking[I], P], S]:
@@ -169,7 +169,7 @@ def waits_for(
     return call
 
 
-def makes(
+def makes[T, S, I, **P](
     kind: Callable[[LoopThread, Callable[[], T]], S], method: Callable[Concatenate[I, P], T]
 ) -> Callable[Concatenate[Blocking[I], P], S]:
     """Wrap a method that returns an async context manager; the result is used with `with`."""

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from copy import copy
 from types import MappingProxyType
-from typing import NamedTuple, ParamSpec, TypeVar
+from typing import NamedTuple
 from urllib.parse import quote, unquote
 
 from ssgovern import limits
@@ -25,9 +25,6 @@ from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.calls.records.spans import EndedCall
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.rules import limits as rule_limits
-
-P = ParamSpec("P")
-T = TypeVar("T")
 
 XID_HEADERS = ("tx_xid", "tx-xid")
 """Seata's header `TX_XID`, and a spelling that survives servers which drop underscores."""
@@ -242,7 +239,7 @@ CURRENT = contextvars.ContextVar("ssgovern", default=NO_CONTEXT)
 # --- for applications ----------------------------------------------------------------------
 
 
-def carry(function: Callable[P, T]) -> Callable[P, T]:
+def carry[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Bind a function to the present trace, lane and deadline, to run it in another thread.
 
     Use it with `pool.submit`, `pool.map`, `loop.run_in_executor` and `threading.Thread`. All other

@@ -7,7 +7,6 @@ services (`*`) do not apply: a time-out that suits the company's services would 
 from __future__ import annotations
 
 from dataclasses import replace
-from typing import TypeVar
 
 from ssgovern.sdk.rules.language.model import (
     EVERY_SERVICE,
@@ -19,8 +18,6 @@ from ssgovern.sdk.rules.language.model import (
 
 NO_RETRY = RetryPolicy(attempts=1)
 """An outside host gets a request twice only if a rule says so."""
-
-_R = TypeVar("_R", bound=Rule)
 
 
 def has_own(rules: RuleSet) -> bool:
@@ -43,7 +40,7 @@ def for_outside(rules: RuleSet) -> RuleSet:
     )
 
 
-def _own(rules: tuple[_R, ...]) -> tuple[_R, ...]:
+def _own[R: Rule](rules: tuple[R, ...]) -> tuple[R, ...]:
     return tuple(rule for rule in rules if not rule.document.startswith(f"{EVERY_SERVICE}."))
 
 

@@ -13,13 +13,10 @@ import os
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from enum import Enum
-from typing import TypeVar
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import Instance, Status
 from ssgovern.model.health import HealthCheck
-
-E = TypeVar("E", bound=Enum)
 
 
 def text(name: str, value: object) -> str:
@@ -92,7 +89,7 @@ def texts(name: str, value: object) -> list[str]:
     return [text(f"{name}[{index}]", each) for index, each in enumerate(value)]
 
 
-def choice(name: str, kind: type[E], value: object) -> E:
+def choice[E: Enum](name: str, kind: type[E], value: object) -> E:
     """Return an enum member, given either the member or its value."""
     try:
         if not isinstance(value, bool):

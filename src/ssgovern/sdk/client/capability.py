@@ -40,8 +40,6 @@ from ssgovern.wire.frames import MessageType
 
 M = TypeVar("M", bound=Message)
 L = TypeVar("L")
-T = TypeVar("T")
-R = TypeVar("R", bound=ActivityCalls)
 
 
 class CapabilityClient:
@@ -288,12 +286,12 @@ class CapabilityClient:
         )
 
 
-def in_namespace(registry: R, namespace: str) -> R:
+def in_namespace[R: ActivityCalls](registry: R, namespace: str) -> R:
     """Return a client for another namespace that shares this one's session. Do not close it."""
     return registry._scoped(namespace, None)
 
 
-def kept_with(registry: object, name: str, make: Callable[[], T]) -> T:
+def kept_with[T](registry: object, name: str, make: Callable[[], T]) -> T:
     """Return a capability's object for a client, asynchronous or blocking; make it on first use.
 
     The object is stored on the client, so that the two are garbage-collected together. Threads may

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ssgovern.model import Instance, LogPosition, ServiceKey
 
@@ -17,12 +17,8 @@ class TopicDocument(Protocol):
         """Unique within the topic."""
 
 
-D = TypeVar("D", bound=TopicDocument, default=Instance)
-"""With this default, a plain `Change` or `Watch` is that of a service."""
-
-
 @dataclass(frozen=True, slots=True)
-class Change(Generic[D]):
+class Change[D: TopicDocument = Instance]:
     """The difference in a service's list since the reader's previous change.
 
     `changed` holds instances with their new values, and `removed` holds instances as they last

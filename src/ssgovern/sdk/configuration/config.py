@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Mapping
-from typing import Generic, TypeVar, cast
+from typing import TypeVar, cast
 
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
@@ -25,7 +25,7 @@ T = TypeVar("T")
 OnChange = Callable[[T, T], object]
 
 
-class Config(LiveValue, Generic[T]):
+class Config[T](LiveValue):
     """The present value of an item. Made by `Registry.config`."""
 
     __module__ = "ssgovern"

@@ -8,12 +8,9 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from enum import Enum
-from typing import TypeVar
 
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.sdk.configuration.values import ChangeWarning
-
-T = TypeVar("T")
 
 _NAMED_MAX = 5
 
@@ -85,7 +82,7 @@ def refuse_unless_accepted(code: str, message: str, accepted: Collection[str]) -
     check_accepted([ChangeWarning(code, message, needs_acceptance=True)], accepted)
 
 
-async def in_safe_order(changes: Iterable[T], make: Callable[[T], Awaitable[object]]) -> None:
+async def in_safe_order[T](changes: Iterable[T], make: Callable[[T], Awaitable[object]]) -> None:
     """Make changes one by one, postponing each that is harmful only until the others are made."""
     pending = [*changes]
     while pending:

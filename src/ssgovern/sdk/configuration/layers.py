@@ -10,7 +10,7 @@ import logging
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Generic, NamedTuple, TypeVar, cast
+from typing import Any, NamedTuple, cast
 
 from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
@@ -24,8 +24,6 @@ from ssgovern.sdk.configuration.tree import EMPTY, relaxed, walk
 from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")
-
-T = TypeVar("T")
 
 
 class _NameAndVersion(NamedTuple):
@@ -91,7 +89,7 @@ def scoped_items(
             yield from ((scope, in_group, prefix + name) for name in names)
 
 
-class ConfigLayers(LiveValue, Generic[T]):
+class ConfigLayers[T](LiveValue):
     """The merged value of several items. Made by `Registry.config_layers`."""
 
     __module__ = "ssgovern"

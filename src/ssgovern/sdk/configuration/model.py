@@ -11,7 +11,7 @@ from __future__ import annotations
 import enum
 import re
 from collections.abc import Callable
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.configuration.binding import Binder, child_path, fault_at
@@ -34,8 +34,6 @@ from ssgovern.sdk.configuration.tree import (
     walk,
 )
 
-T = TypeVar("T")
-
 _SECTIONS = ("record", "mapping", "list")
 _ERRORS_SHOWN = 3
 _CHECK_CHARS_MAX = 300
@@ -50,7 +48,7 @@ class _Mode(enum.Enum):
     """As PREPARE, but the program's own validator expects text, not what it would be parsed to."""
 
 
-def converted(value: Any, model: type[T]) -> T:
+def converted[T](value: Any, model: type[T]) -> T:
     """Convert JSON that a program wrote to `model`. Raises InvalidArgumentError."""
     if value is None and kind_of(model).form == "record":
         value = EMPTY

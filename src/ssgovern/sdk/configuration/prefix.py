@@ -11,7 +11,6 @@ import logging
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from types import MappingProxyType
-from typing import Generic, TypeVar
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern
@@ -23,11 +22,9 @@ from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")
 
-T = TypeVar("T")
-
 
 @dataclass(frozen=True, slots=True)
-class ConfigChange(Generic[T]):
+class ConfigChange[T]:
     """The items that one update added, changed or removed.
 
     Each field maps item names to values. A removed item maps to the last value that it had.
@@ -38,7 +35,7 @@ class ConfigChange(Generic[T]):
     removed: Mapping[str, T]
 
 
-class ConfigPrefix(LiveValue, Generic[T]):
+class ConfigPrefix[T](LiveValue):
     """The values of all items under a prefix. Made by `Registry.config_prefix`."""
 
     __module__ = "ssgovern"

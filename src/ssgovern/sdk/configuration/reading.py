@@ -10,7 +10,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any, Generic, Literal, TypeAlias, TypeVar, cast
+from typing import Any, Literal, cast
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.configuration import profiles as spring
@@ -24,9 +24,8 @@ from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")
 
-T = TypeVar("T")
 
-Variables: TypeAlias = Mapping[str, str] | Literal[False] | None
+type Variables = Mapping[str, str] | Literal[False] | None
 """The values of placeholders. False keeps placeholders as text, and None makes them a fault."""
 
 _KEYS_SHOWN = 20
@@ -57,7 +56,7 @@ class Parsed:
             _logger.warning("%s: version %d %s", self.name, self.version.version, problem)
 
 
-class Reader(Generic[T]):
+class Reader[T]:
     """Reads versions with the model, variables and profiles of one subscription."""
 
     def __init__(

@@ -9,7 +9,7 @@ request's lane and trace, but they no longer count against concurrency limits.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, MutableMapping
-from typing import Any, TypeAlias
+from typing import Any
 
 from ssgovern.sdk.calls.context import (
     CARRIED_RAW,
@@ -27,11 +27,11 @@ from ssgovern.sdk.hooks.forwarded import TrustedProxies
 from ssgovern.sdk.hooks.routes import asgi_route
 from ssgovern.sdk.hooks.serving import ServedService
 
-Scope: TypeAlias = MutableMapping[str, Any]
-Message: TypeAlias = MutableMapping[str, Any]
-Receive: TypeAlias = Callable[[], Awaitable[Message]]
-Send: TypeAlias = Callable[[Message], Awaitable[None]]
-Application: TypeAlias = Callable[[Scope, Receive, Send], Awaitable[None]]
+type Scope = MutableMapping[str, Any]
+type Message = MutableMapping[str, Any]
+type Receive = Callable[[], Awaitable[Message]]
+type Send = Callable[[Message], Awaitable[None]]
+type Application = Callable[[Scope, Receive, Send], Awaitable[None]]
 
 _BODIES = frozenset(
     {

@@ -13,7 +13,7 @@ import json
 import threading
 from collections.abc import Callable, Mapping
 from types import TracebackType
-from typing import Any, TypeAlias, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from ssgovern.model import check_name
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
@@ -26,7 +26,7 @@ from ssgovern.sdk.hooks.exchange import AnyRegistry
 from ssgovern.sdk.hooks.facts import LazyFacts
 
 Function = TypeVar("Function", bound=Callable[..., Any])
-Failures: TypeAlias = type[Exception] | tuple[type[Exception], ...]
+type Failures = type[Exception] | tuple[type[Exception], ...]
 
 
 def guard(

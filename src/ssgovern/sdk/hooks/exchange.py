@@ -6,7 +6,7 @@ Each library's hook implements it.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Generic, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, TypeVar
 
 from ssgovern.sdk.hooks.declared.encoding import as_json
 from ssgovern.sdk.hooks.facts import LazyFacts
@@ -20,8 +20,8 @@ if TYPE_CHECKING:
     from ssgovern.sdk.calls.target import CallTarget
     from ssgovern.sdk.client.registry import Registry
 
-AnyRegistry: TypeAlias = "Registry | blocking.Registry"
-HeaderPairs: TypeAlias = Sequence[tuple[str, str]]
+type AnyRegistry = Registry | blocking.Registry
+type HeaderPairs = Sequence[tuple[str, str]]
 Response = TypeVar("Response")
 
 SMALL_BODY_BYTES = 64 << 10
@@ -32,7 +32,7 @@ The call can then be retried if the callee dies after the headers but before the
 MIRROR_TIMEOUT_S = 5.0
 
 
-class Exchange(LazyFacts, Generic[Response]):
+class Exchange[Response](LazyFacts):
     """One outgoing request, wrapped so that it looks the same for every HTTP or gRPC library.
 
     It also provides the facts about the request that rules can match.

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from random import SystemRandom
-from typing import Any, TypeAlias
+from typing import Any
 
 from ssgovern.model import check_name
 from ssgovern.sdk.calls.context import (
@@ -21,7 +21,7 @@ from ssgovern.sdk.calls.context import (
 )
 from ssgovern.sdk.calls.governor import governor_of
 
-MessageHeaders: TypeAlias = Mapping[Any, Any] | Iterable[tuple[Any, Any]]
+type MessageHeaders = Mapping[Any, Any] | Iterable[tuple[Any, Any]]
 
 TRAVELLING = ("traceparent", "tracestate", "baggage", "service-lane", "ssg-caller")
 

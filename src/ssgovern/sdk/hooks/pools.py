@@ -16,13 +16,11 @@ import threading
 import weakref
 from collections.abc import Callable, Container
 from contextvars import Context
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from ssgovern.sdk.calls.selection.balancing import Upstream
 from ssgovern.sdk.calls.target import CallTarget
 from ssgovern.sdk.rules.language.model import ConnectionPolicy
-
-Pool = TypeVar("Pool")
 
 DEFAULT_POLICY = ConnectionPolicy()
 SWEEP_S = 1.0
@@ -30,7 +28,7 @@ _POLICIES_MAX = 4
 """The most pools per instance. Each distinct `connections` setting needs its own."""
 
 
-class InstancePool(Generic[Pool]):
+class InstancePool[Pool]:
     """A connection pool of an HTTP or gRPC library, and the requests that are using it.
 
     Each request must remove itself from `users` when it ends.
@@ -44,7 +42,7 @@ class InstancePool(Generic[Pool]):
         self.users: set[object] = set()
 
 
-class _ServicePools(Generic[Pool]):
+class _ServicePools[Pool]:
     __slots__ = ("by_address", "target")
 
     def __init__(self, target: CallTarget) -> None:
@@ -52,7 +50,7 @@ class _ServicePools(Generic[Pool]):
         self.by_address: dict[str, list[InstancePool[Pool]]] = {}
 
 
-class InstancePools(Generic[Pool]):
+class InstancePools[Pool]:
     """Makes pools on demand, and retires those of instances that are gone."""
 
     retired: list[InstancePool[Pool]]

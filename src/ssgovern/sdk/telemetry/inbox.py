@@ -4,12 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 from itertools import count
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class BoundedInbox(Generic[T]):
+class BoundedInbox[T]:
     """A queue that any thread may add to and one thread takes from.
 
     When it is full, new items are dropped and counted.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model import DEFAULT_NAMESPACE
@@ -18,7 +18,7 @@ from ssgovern.sdk.transactions.sync_adapter import EitherWith
 from ssgovern.sdk.transactions.values import encode_result, results_from
 from ssgovern.wire.pb import transactions_pb2 as pb
 
-OrderName: TypeAlias = Literal["do", "confirm", "undo", "check"]
+OrderName = Literal["do", "confirm", "undo", "check"]
 _NO_DETAILS = pb.Order()
 
 

@@ -10,15 +10,13 @@ import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import AbstractAsyncContextManager
 from types import TracebackType
-from typing import Any, Generic, TypeAlias, TypeVar, cast
+from typing import Any, cast
 
-T = TypeVar("T")
-
-OnLoop: TypeAlias = Callable[[Coroutine[Any, Any, Any]], Awaitable[Any]]
+type OnLoop = Callable[[Coroutine[Any, Any, Any]], Awaitable[Any]]
 """Runs a coroutine on the client's event loop."""
 
 
-def directly(coroutine: Coroutine[Any, Any, T]) -> Awaitable[T]:
+def directly[T](coroutine: Coroutine[Any, Any, T]) -> Awaitable[T]:
     """The `OnLoop` of a caller that runs on the client's loop."""
     return coroutine
 
@@ -28,7 +26,7 @@ async def resolved(value: Any) -> Any:
     return await value if inspect.isawaitable(value) else value
 
 
-def run_now(coroutine: Coroutine[Any, Any, T]) -> T:
+def run_now[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends."""
     try:
         coroutine.send(None)
@@ -38,7 +36,7 @@ def run_now(coroutine: Coroutine[Any, Any, T]) -> T:
     raise TypeError("this database connection is asynchronous: use `async with`")
 
 
-class EitherWith(Generic[T]):
+class EitherWith[T]:
     """A context manager for `async with`, and also for `with` if it never suspends."""
 
     __slots__ = ("_make", "_manager")

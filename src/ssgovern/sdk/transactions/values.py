@@ -5,19 +5,17 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable
 from dataclasses import dataclass, field
-from typing import Any, Literal, NoReturn, TypeAlias
+from typing import Any, Literal, NoReturn
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.transactions import validation
 from ssgovern.wire.pb import transactions_pb2 as pb
 
-Steps: TypeAlias = Iterable[tuple[str, object]]
+type Steps = Iterable[tuple[str, object]]
 """Pairs of a resource's name and a payload: bytes, or any value that JSON can hold."""
-OnFailedCall: TypeAlias = Literal["undo", "commit"]
-TransactionState: TypeAlias = Literal[
-    "unknown", "open", "committing", "committed", "undoing", "undone"
-]
+OnFailedCall = Literal["undo", "commit"]
+TransactionState = Literal["unknown", "open", "committing", "committed", "undoing", "undone"]
 
 ENDED = (pb.COMMITTED, pb.UNDONE)
 _to_json = json.JSONEncoder(sort_keys=True, separators=(",", ":"), allow_nan=False).encode

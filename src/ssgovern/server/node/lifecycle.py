@@ -19,7 +19,7 @@ import asyncio
 from collections.abc import Callable, Coroutine, Mapping
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 from ssgovern.errors import ConfigError
 from ssgovern.runtime import Runtime
@@ -38,12 +38,9 @@ if TYPE_CHECKING:
     from ssgovern.transport.admission import Admission
     from ssgovern.transport.descriptors import Descriptors
 
-Service = TypeVar("Service")
-Settings = TypeVar("Settings")
-
 
 @dataclass(frozen=True, slots=True)
-class RunContext(Generic[Service, Settings]):
+class RunContext[Service, Settings]:
     """The parts of a node that one capability may use."""
 
     name: str

@@ -8,17 +8,14 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from ssgovern import limits
 from ssgovern.errors import DiskFullError
 
 log = logging.getLogger("ssgovern.node")
 
-T = TypeVar("T")
 
-
-async def when_it_fits(write: Callable[[], Awaitable[T]], stop: asyncio.Event) -> T | None:
+async def when_it_fits[T](write: Callable[[], Awaitable[T]], stop: asyncio.Event) -> T | None:
     """Retry `write` on DiskFullError, and return its result.
 
     Returns None, with nothing written, if the node stops while the disk is full.

@@ -10,7 +10,6 @@ the total number of open snapshots is limited.
 from __future__ import annotations
 
 from collections.abc import Hashable, Iterator, Sequence
-from typing import Generic, TypeVar
 
 from ssgovern import limits
 from ssgovern.core.registry.snapshot import capture, encode_chunks
@@ -19,8 +18,6 @@ from ssgovern.errors import InvalidArgumentError, NotFoundError, OverloadedError
 from ssgovern.model import SHARDS, LogPosition, ShardId
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.pb import native_pb2
-
-R = TypeVar("R", bound=Hashable)
 
 
 class _Reading:
@@ -59,7 +56,7 @@ class _Reading:
         return chunk, self._next is None
 
 
-class ShardReads(Generic[R]):
+class ShardReads[R: Hashable]:
     """Serves shard snapshots in chunks, and keeps each reader's snapshot between its requests."""
 
     def __init__(self, registry: RegistryService) -> None:

@@ -3,16 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from ssgovern.core.storage import LogEntry, Wal, WalRecord
 from ssgovern_sim.world.disk import DiskImage, SimDisk
 
-T = TypeVar("T")
 IDENTITY = b"0123456789abcdef"
 
 
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never suspends, and return its result."""
     try:
         coroutine.send(None)

@@ -9,7 +9,7 @@ from dataclasses import InitVar, dataclass, field
 from datetime import UTC, date, datetime, time, timedelta
 from decimal import Decimal
 from pathlib import Path
-from typing import Annotated, Any, Generic, Literal, NamedTuple, NewType, TypedDict, TypeVar
+from typing import Annotated, Any, Literal, NamedTuple, NewType, TypedDict
 from uuid import UUID
 
 import msgspec
@@ -23,7 +23,6 @@ from ssgovern.sdk.configuration.reading import Reader
 from ssgovern.sdk.configuration.tree import Tagged
 from ssgovern.sdk.configuration.values import ConfigVersion
 
-T = TypeVar("T")
 FAULT = object()
 
 
@@ -193,7 +192,7 @@ def test_without_a_model_only_clear_spellings_are_converted() -> None:
 
 
 @dataclass
-class Box(Generic[T]):
+class Box[T]:
     content: list[T]
 
 

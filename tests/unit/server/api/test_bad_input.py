@@ -9,7 +9,7 @@ import asyncio
 import math
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 import pytest
 from google.protobuf.message import Message
@@ -318,7 +318,7 @@ def test_a_good_request_before_garbage_is_answered() -> None:
 
 # --- hello and sessions --------------------------------------------------------------------
 
-Hello: TypeAlias = dict[str, object]
+type Hello = dict[str, object]
 
 HELLOS: dict[str, tuple[Hello, ErrorCode]] = {
     "too new": ({"version_min": 2, "version_max": 9}, ErrorCode.UNSUPPORTED_VERSION),

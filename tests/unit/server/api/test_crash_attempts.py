@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeAlias
 
 import pytest
 from google.protobuf.message import Message
@@ -16,7 +15,7 @@ from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
-Build: TypeAlias = Callable[[int], tuple[int, Message]]
+type Build = Callable[[int], tuple[int, Message]]
 
 
 def long_deregister(length: int) -> tuple[int, Message]:

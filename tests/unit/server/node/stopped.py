@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import random
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from support.builders import epoch_started, registered
 
@@ -21,7 +21,6 @@ from ssgovern.server.node.shards.recovery import RecoveredShards, recover
 from ssgovern.wire.codec import encode
 from ssgovern_sim.world.disk import DiskImage, PowerCut, SimDisk
 
-T = TypeVar("T")
 DATA = "/data"
 SHARD = ShardId(7)
 OTHER = ShardId(9)
@@ -32,7 +31,7 @@ class CrashError(Exception):
     """A simulated machine crash."""
 
 
-def run(coroutine: Coroutine[Any, Any, T]) -> T:
+def run[T](coroutine: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine that never blocks, without an event loop, and return its result."""
     while True:
         try:

@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from ssgovern.cli.output import columns_of, counted, visible
 
-Level: TypeAlias = Literal["blocker", "difference", "unchecked", "change", "unseen"]
+Level = Literal["blocker", "difference", "unchecked", "change", "unseen"]
 
 _HEADINGS: dict[Level, str] = {
     "blocker": "Would be refused or left behind",

@@ -9,15 +9,12 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from ssgovern.bridges.migrate.copies import SideInstance
 from ssgovern.bridges.migrate.item_steps import OldItem
 from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.errors import SsGovernError
-
-T = TypeVar("T")
-R = TypeVar("R")
 
 REQUESTS_AT_ONCE = 8
 
@@ -105,7 +102,7 @@ def unwrapped() -> Iterator[None]:
         raise first from None
 
 
-async def for_each(
+async def for_each[T, R](
     items: Iterable[T], call: Callable[[T], Awaitable[R]], at_once: int = REQUESTS_AT_ONCE
 ) -> list[R]:
     """Call a function for each item, a few at a time; return the results in item order.

@@ -10,7 +10,6 @@ import tempfile
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 import click
 
@@ -78,9 +77,6 @@ from ssgovern.sdk.configuration.drafts import about_item
 from ssgovern.sdk.configuration.review import reviewed
 from ssgovern.sdk.configuration.values import Audience, ConfigVersion
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 _if_newest = click.option(
     "--if-version",
     type=click.IntRange(min=1),
@@ -142,7 +138,7 @@ async def get(target: Target, name: str, version: int | None) -> int:
     return EXIT_OK
 
 
-def audience_options(function: Callable[P, T]) -> Callable[P, T]:
+def audience_options[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Add the options that select a trial's audience to a command."""
     for option in reversed(
         (

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
-from typing import IO, ParamSpec, TypeVar
+from typing import IO
 
 import click
 
@@ -57,9 +57,6 @@ from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.content import type_of
 from ssgovern.sdk.configuration.values import ConfigItem, ConfigVersion
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 _FAULTS_SHOWN = 20
 _GROUPS_SHOWN = 5
 
@@ -75,7 +72,7 @@ Wanted = dict[str, dict[str, DesiredItem]]
 """Desired items by group and name."""
 
 
-def destination_options(function: Callable[P, T]) -> Callable[P, T]:
+def destination_options[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Add the options that `destination_of` reads."""
     for name, metavar, text in (
         ("--to-group", "GROUP", "[default: the same]"),

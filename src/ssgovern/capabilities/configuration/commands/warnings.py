@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from typing import ParamSpec, TypeVar
 
 import click
 
@@ -11,13 +10,10 @@ from ssgovern.cli.output import counted, visible
 from ssgovern.sdk.configuration.hazards import check_accepted, codes_in
 from ssgovern.sdk.configuration.values import ChangeWarning
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 _LISTED_MAX = 20
 
 
-def accept_option(function: Callable[P, T]) -> Callable[P, T]:
+def accept_option[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Add --accept to a command."""
     return click.option(
         "--accept",
@@ -28,7 +24,7 @@ def accept_option(function: Callable[P, T]) -> Callable[P, T]:
     )(function)
 
 
-def strict_options(function: Callable[P, T]) -> Callable[P, T]:
+def strict_options[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Add --strict and --accept to a command."""
     text = "Fail on every warning, and not only on hazards; publish nothing then."
     return click.option("--strict", is_flag=True, help=text)(accept_option(function))

@@ -10,7 +10,7 @@ import math
 import re
 from collections.abc import Iterator
 from functools import reduce
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.configuration.limits import CONFIG_WRITTEN_OUT_MAX
@@ -22,7 +22,7 @@ EXTENSIONS = (".properties", ".yml", ".yaml")
 MAIN_LABELS = ("main", "master")
 """The labels that stand for the default group. Any other label is the name of a group."""
 
-Value: TypeAlias = str | int | float | bool
+Value = str | int | float | bool
 
 _FLAT_CHARS_MAX = 8 * CONFIG_WRITTEN_OUT_MAX
 _NUMBER_CHARS_MAX = 1024

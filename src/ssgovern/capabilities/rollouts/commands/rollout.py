@@ -74,12 +74,12 @@ def _time_option(name: str, text: str) -> Callable[[Callable[P, T]], Callable[P,
     return click.option(f"--{name}", field, callback=_seconds, metavar="TIME", help=text)
 
 
-def _approval_option(function: Callable[P, T]) -> Callable[P, T]:
+def _approval_option[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     text = "With --wait, exit with 1 if a needed approval does not come in time.  [default: 1h]"
     return _time_option("approval-time", text)(function)
 
 
-def _waiting(function: Callable[P, T]) -> Callable[P, T]:
+def _waiting[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     function = click.option(
         "--exec",
         "script",

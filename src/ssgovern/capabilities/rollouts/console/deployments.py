@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from markupsafe import Markup
 
@@ -28,8 +28,6 @@ from ssgovern.model.instance import version_of
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.server.api.http.console.calls import ConsoleCall
 from ssgovern.server.api.http.console.site import OverviewPart, Site, reasons
-
-A = TypeVar("A", bound=TelemetryAnswer)
 
 _SHOWN_MS = 86_400_000
 _LATEST_MS = 60_000
@@ -157,7 +155,7 @@ async def _reported(site: Site, key: ServiceKey) -> set[str]:
     return {version for time_ms, _, version, _, _ in outcomes if time_ms >= last_ms - _LATEST_MS}
 
 
-async def _ask(site: Site, key: ServiceKey, query: TelemetryQuery[A]) -> A:
+async def _ask[A: TelemetryAnswer](site: Site, key: ServiceKey, query: TelemetryQuery[A]) -> A:
     telemetry: TelemetryService = site.backend.services["telemetry"]
     return await telemetry.ask(
         site.backend.cluster_client, query.focused(services=[key.service]), None

@@ -11,7 +11,7 @@ import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.deployments import model
@@ -29,7 +29,6 @@ from ssgovern.model import ServiceKey
 from ssgovern.model.instance import version_of
 from ssgovern.server.api.cluster_client import ClusterClient
 
-T = TypeVar("T")
 _logger = logging.getLogger("ssgovern.rollouts")
 
 _REST = 3
@@ -201,7 +200,7 @@ class DeploymentDriver:
         return await reader.counts(rollout, comparison.caller_watch.callers, since_ms, until_ms)
 
 
-async def _paced(query: Awaitable[T]) -> T:
+async def _paced[T](query: Awaitable[T]) -> T:
     """Run a query, and rest in proportion to its duration, even if it fails."""
     loop = asyncio.get_running_loop()
     began_s = loop.time()

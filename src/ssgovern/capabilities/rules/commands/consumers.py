@@ -5,7 +5,6 @@ from __future__ import annotations
 import secrets
 import time
 from collections.abc import Callable
-from typing import ParamSpec, TypeVar
 
 import click
 
@@ -32,9 +31,6 @@ from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, print_json, print_table, visible
 from ssgovern.cli.services.drain import missing
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 _EXAMPLES = """\b
 Examples:
   KEY=$(ss-govern consumers add partner --wait)
@@ -48,7 +44,7 @@ _gateway_option = click.option(
 )
 
 
-def _edit_options(function: Callable[P, T]) -> Callable[P, T]:
+def _edit_options[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     return click.argument("name")(_gateway_option(change_options(function)))
 
 

@@ -6,7 +6,6 @@ import asyncio
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-from typing import ParamSpec, TypeVar
 
 import click
 
@@ -41,14 +40,11 @@ from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import RuleDocument
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
 LISTED_MAX = 20
 """Of more routine lines than this, the rest are only counted."""
 
 
-def change_options(function: Callable[P, T]) -> Callable[P, T]:
+def change_options[**P, T](function: Callable[P, T]) -> Callable[P, T]:
     """Add --wait and --comment to a command."""
     function = click.option(
         "--wait",

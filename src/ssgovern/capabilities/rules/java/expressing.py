@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import fields
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ssgovern.sdk.rules.language.matching import (
     compile_patterns,
@@ -12,15 +12,12 @@ from ssgovern.sdk.rules.language.matching import (
 )
 from ssgovern.sdk.rules.language.model import Labels, Match, Patterns, Rule
 
-R = TypeVar("R", bound=Rule)
-T = TypeVar("T")
-
 
 class InexpressibleError(Exception):
     """A library cannot express a rule. The message gives the reason and an alternative."""
 
 
-class Expression(NamedTuple, Generic[R, T]):
+class Expression[R: Rule, T](NamedTuple):
     """A rule with its translation, or with the reason why there is none."""
 
     rule: R
@@ -34,7 +31,7 @@ def require(condition: object, obstacle: str) -> None:
         raise InexpressibleError(obstacle)
 
 
-def express(rule: R, translate: Callable[[R], T]) -> Expression[R, T]:
+def express[R: Rule, T](rule: R, translate: Callable[[R], T]) -> Expression[R, T]:
     """Translate a rule that does not depend on other rules."""
     try:
         return Expression(rule, translate(rule))
@@ -42,7 +39,7 @@ def express(rule: R, translate: Callable[[R], T]) -> Expression[R, T]:
         return Expression(rule, None, str(error))
 
 
-def express_in_order(
+def express_in_order[R: Rule, T](
     rules: Iterable[R],
     translate: Callable[[R], T],
     conflict: Callable[[Expression[R, T], R, T], str],

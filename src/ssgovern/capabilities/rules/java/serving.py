@@ -12,7 +12,7 @@ import zlib
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from itertools import chain
-from typing import Any, TypeVar
+from typing import Any
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import ItemsFor
@@ -33,7 +33,6 @@ from ssgovern.server.api.foreign.derived import DerivedContent
 
 _logger = logging.getLogger("ssgovern.rules")
 
-S = TypeVar("S", bound=RuleSource[Any])
 
 _ITEMS_PER_TURN = 100
 _RETRY_S = 1.0
@@ -333,7 +332,9 @@ class JavaItems:
         return min(waits, default=None)
 
 
-async def _follow(item: JavaItem, sources: dict[Target, S], target: Target, new: S) -> S:
+async def _follow[S: RuleSource[Any]](
+    item: JavaItem, sources: dict[Target, S], target: Target, new: S
+) -> S:
     """Return the loaded source of a target, which is `new` unless another item follows it."""
     _check_open(item)
     source = sources.setdefault(target, new)

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterator
-from typing import Generic, TypeVar
 
 from google.protobuf.message import Message
 
@@ -27,10 +26,8 @@ from ssgovern.wire.codec import instance_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
 
-M = TypeVar("M", bound=Message)
 
-
-class RuleSource(Generic[M]):
+class RuleSource[M: Message]:
     """A subscription on which derived items depend."""
 
     def __init__(self, cache: TopicCache[M], target: Target) -> None:

@@ -6,14 +6,11 @@ Both collectors and nodes use this module.
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TypeVar
 
-from ssgovern.capabilities.telemetry.alarms.ledger import R, decode, encode
+from ssgovern.capabilities.telemetry.alarms.ledger import AlarmRecord, decode, encode
 from ssgovern.errors import NotFoundError, RevisionConflictError
 from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.registry import Registry
-
-T = TypeVar("T")
 
 _WRITE_TRIES = 5
 
@@ -37,13 +34,13 @@ async def write_item(registry: Registry, key: ServiceKey, content: bytes, if_ver
     return (await items.publish(key.service, content, type="text", if_version=if_version)).version
 
 
-async def read_record(registry: Registry, key: ServiceKey, kind: type[R]) -> R:
+async def read_record[R: AlarmRecord](registry: Registry, key: ServiceKey, kind: type[R]) -> R:
     """Return the record in an item, or an empty one if there is no item."""
     version, content = await read_item(registry, key)
     return decode(kind, content) if version else kind()
 
 
-async def change_record(
+async def change_record[R: AlarmRecord, T](
     registry: Registry, key: ServiceKey, kind: type[R], change: Callable[[R], T]
 ) -> T:
     """Let `change` edit the record in an item, store it, and return the result of `change`.

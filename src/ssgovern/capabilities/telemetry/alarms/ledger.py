@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import zlib
 from collections import Counter
-from typing import Literal, TypeVar
+from typing import Literal
 
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
@@ -31,9 +31,6 @@ class AlarmRecord(BaseModel):
     """The base class of the models in which the state of alarms is stored."""
 
     model_config = ConfigDict(defer_build=True)
-
-
-R = TypeVar("R", bound=AlarmRecord)
 
 
 class AlarmFacts(AlarmRecord):
@@ -304,7 +301,7 @@ def encode(record: AlarmRecord) -> bytes:
     return zlib.compress(record.model_dump_json(exclude_defaults=True).encode())
 
 
-def decode(kind: type[R], content: bytes) -> R:
+def decode[R: AlarmRecord](kind: type[R], content: bytes) -> R:
     """Parse an item's content. Raises InvalidArgumentError."""
     try:
         text = zlib.decompressobj().decompress(content, limits.ALARMS_LEDGER_BYTES_MAX)

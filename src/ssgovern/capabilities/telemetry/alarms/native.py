@@ -5,7 +5,7 @@ evaluator, and the others serve the command line.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
@@ -25,7 +25,6 @@ from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
-M = TypeVar("M", bound=BaseModel)
 _Call = NativeRequest[pb.AlarmsRequest]
 
 _CONFIG = "config"
@@ -76,7 +75,7 @@ def _about_everything(_request: object) -> model_pb2.ServiceKey:
     return key_to_wire(ServiceKey("*", "*", "*"))
 
 
-def _parsed(kind: type[M], call: _Call) -> M:
+def _parsed[M: BaseModel](kind: type[M], call: _Call) -> M:
     try:
         return kind.model_validate_json(call.request.request_json)
     except ValidationError as error:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from pydantic import BaseModel, ValidationError
 
@@ -27,7 +27,6 @@ from ssgovern.wire.codec import key_to_wire
 from ssgovern.wire.pb import model_pb2
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
-M = TypeVar("M", bound=BaseModel)
 _Call = NativeRequest[pb.TelemetryQueryRequest]
 
 
@@ -63,7 +62,7 @@ def _item_clients(call: NativeRequest[pb.ServiceClientsRequest]) -> None:
         call.reply(clients_here(registry, call.subscribers(), namespace, None, of_items=True))
 
 
-def _parsed(kind: type[M], call: _Call) -> M:
+def _parsed[M: BaseModel](kind: type[M], call: _Call) -> M:
     try:
         return kind.model_validate_json(call.request.query_json)
     except ValidationError as error:

@@ -154,7 +154,7 @@ class PageVisit:
         return self.call.renderer.piece(f"telemetry_{macro}", self.address, *values)
 
 
-async def of_each(visits: Sequence[PageVisit], ask: _Ask[T]) -> list[T]:
+async def of_each[T](visits: Sequence[PageVisit], ask: _Ask[T]) -> list[T]:
     """Ask for a few namespaces at a time, so that their waits for a busy collector overlap."""
     tasks: list[asyncio.Task[T]] = []
     try:

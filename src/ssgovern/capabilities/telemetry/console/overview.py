@@ -11,7 +11,7 @@ import json
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from markupsafe import Markup
 from starlette.responses import Response
@@ -49,8 +49,6 @@ from ssgovern.server.api.http.console.calls import ConsoleCall, is_granted
 from ssgovern.server.api.http.console.namespace_labels import namespace_label
 from ssgovern.server.api.http.console.site import OverviewPart, ServicePanel, Site, reasons
 from ssgovern.server.api.http.console.views import ServiceFlag
-
-T = TypeVar("T")
 
 _SHOWN, _CHANGES_SHOWN = 12, 6
 _NAMED = 3
@@ -194,7 +192,7 @@ async def _namespaces(site: Site, call: ConsoleCall) -> list[str]:
     return sorted(each for each in known if reach is None or visible_in(reach, each))
 
 
-async def _asked(
+async def _asked[T](
     site: Site,
     call: ConsoleCall,
     namespaces: Sequence[str],

@@ -7,7 +7,6 @@ never the content of a secret.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import ItemsFor
@@ -27,8 +26,6 @@ from ssgovern.protocols.nacos.names import (
 )
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.http import Response, json_bytes
-
-T = TypeVar("T")
 
 DECLARED_TYPE_LABEL = "nacosType"
 """Holds `text` or `html` for a tool that declared it, because the item may get another type."""
@@ -67,7 +64,7 @@ def _described(call: NacosCall, item: SpelledKey, version: ConfigVersion) -> dic
     }
 
 
-def _page_of(call: NacosCall, rows: Sequence[T]) -> tuple[dict[str, object], Sequence[T]]:
+def _page_of[T](call: NacosCall, rows: Sequence[T]) -> tuple[dict[str, object], Sequence[T]]:
     size = min(call.fields.whole("pageSize", 0) or 100, nacos_limits.NACOS_PAGE_MAX)
     number = call.fields.whole("pageNo", 0) or 1
     return call.page_head(len(rows), size), rows[(number - 1) * size : number * size]

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.protocols.nacos.fields import Fields
@@ -66,7 +66,7 @@ class NacosCall(NamedTuple):
         return text_response("ok") if self.version == 1 else self.json("ok")
 
 
-NacosHandler: TypeAlias = Callable[[NacosCall], Awaitable[Response]]
+type NacosHandler = Callable[[NacosCall], Awaitable[Response]]
 
 
 def unsupported(what: str, instead: str) -> InvalidArgumentError:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import ItemsFor
@@ -26,12 +25,10 @@ from ssgovern.protocols.nacos.service_settings import (
 from ssgovern.server.api.foreign.http import Response
 from ssgovern.server.service.guards import Guard
 
-T = TypeVar("T")
-
 SET_SERVICE = Guard("nacos.set_service", "register")
 
 
-def _page(call: NacosCall, rows: Sequence[T], size: int) -> Sequence[T]:
+def _page[T](call: NacosCall, rows: Sequence[T], size: int) -> Sequence[T]:
     start = max(call.fields.whole("pageNo", 1) - 1, 0) * size
     return rows[start : start + size]
 

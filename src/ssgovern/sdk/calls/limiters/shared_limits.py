@@ -66,7 +66,7 @@ def _kind_of(rule: LimitRule) -> type[ShareBucket | CounterEstimates | RateLimit
     return CounterEstimates if rule.by or calls < DIVIDED_PER_S * per_s else ShareBucket
 
 
-async def ask_primary(
+async def ask_primary[M: Message](
     client: CapabilityClient, service: ServiceKey, operation: str, request: Message, answer: type[M]
 ) -> M:
     """Send a request about a service's shared limits to its primary. Raises its errors."""

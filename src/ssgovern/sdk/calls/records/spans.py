@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 from ssgovern.sdk.calls.records.counts import CALLER_SIDE, MARKED, CallSpan, SeriesKey
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.selection.balancing import Upstream
@@ -12,7 +10,7 @@ RELATED = "related"
 """The value of `CallSpan.kept` for a span that is kept because its parent or child was."""
 RELATED_CALLS_MAX = 32
 
-EndedCall: TypeAlias = tuple[
+type EndedCall = tuple[
     str, SeriesKey, str, Upstream | None, int, str, CallRefusal | None, int, float, float
 ]
 """A finished call, from which `span_of_call` builds a span; see there for the fields' names.

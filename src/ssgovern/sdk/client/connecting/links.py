@@ -17,7 +17,7 @@ import asyncio
 import logging
 import math
 from contextvars import Context
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from google.protobuf.message import Message
 
@@ -50,7 +50,6 @@ from ssgovern.wire.pb import native_pb2
 
 _logger = logging.getLogger("ssgovern.client")
 
-M = TypeVar("M", bound=Message)
 
 DIAL_TIMEOUT_S = 3.0
 HELLO_TIMEOUT_S = 5.0
@@ -672,7 +671,7 @@ class NodeLinks:
             await link.urgent.wait(pause_s)
 
 
-def decode_or_fail(channel: Channel, kind: type[M], body: bytes) -> M:
+def decode_or_fail[M: Message](channel: Channel, kind: type[M], body: bytes) -> M:
     """Decode a response; drop the connection if it is malformed."""
     try:
         return decode(kind, body)

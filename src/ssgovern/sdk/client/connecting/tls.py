@@ -11,7 +11,6 @@ import logging
 import os
 import ssl
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from ssgovern.errors import Cause, InvalidArgumentError, UnavailableError
 from ssgovern.transport.priority import mark_as_urgent
@@ -35,7 +34,7 @@ class Tls:
     """The name to verify in node certificates, if it differs from the dialled name."""
 
 
-TlsOption: TypeAlias = bool | str | os.PathLike[str] | Tls | ssl.SSLContext | TlsDialler
+type TlsOption = bool | str | os.PathLike[str] | Tls | ssl.SSLContext | TlsDialler
 """The values that the `tls` argument accepts.
 
 False turns TLS off, True trusts the system's CAs, and a path names a CA file to trust. Pass a `Tls`

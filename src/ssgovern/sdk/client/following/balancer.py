@@ -14,7 +14,7 @@ from bisect import bisect_right
 from collections.abc import Container, Sequence
 from enum import StrEnum
 from itertools import accumulate
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ssgovern.model import Instance, Status
 from ssgovern.runtime import Rng
@@ -164,10 +164,7 @@ class Weighted(Protocol):
     def weight(self) -> float: ...
 
 
-W = TypeVar("W", bound=Weighted)
-
-
-class WeightedPool(Generic[W]):
+class WeightedPool[W: Weighted]:
     """A set of instances to choose from, with data precomputed to make each choice fast."""
 
     __slots__ = ("_rng", "_schedule", "_sums", "instances")

@@ -12,7 +12,7 @@ from __future__ import annotations
 import asyncio
 from datetime import UTC, datetime
 from types import TracebackType
-from typing import Generic, Self, TypeVar
+from typing import Self
 
 from ssgovern.errors import ClosedError, NotFoundError, UnavailableError
 from ssgovern.model import Instance, LogPosition, Pattern, ServiceKey
@@ -24,13 +24,11 @@ from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.values import Change
 
-T = TypeVar("T", ServiceKey, Pattern)
-
 CACHE_GRACE_S = 1.0
 """How long a subscription waits for a node before it starts from the list kept on disk."""
 
 
-class _Following(Generic[T]):
+class _Following[T: (ServiceKey, Pattern)]:
     """Base class of service and prefix subscriptions."""
 
     def __init__(self, watches: Watches, target: T, runtime: Runtime, timeout_s: float) -> None:

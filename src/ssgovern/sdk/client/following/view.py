@@ -22,13 +22,13 @@ from __future__ import annotations
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from enum import Enum
-from typing import Generic, NamedTuple
+from typing import NamedTuple
 
 from ssgovern.model import ORIGIN, Instance, LogPosition, ServiceKey
 from ssgovern.model.restores import KeptInstances, is_unclaimed
 from ssgovern.model.topics import UNVERSIONED, Usage, is_service
 from ssgovern.sdk.client.following.documents import ReceivedDocument, read_documents, read_instances
-from ssgovern.sdk.client.values import Change, D, TopicDocument
+from ssgovern.sdk.client.values import Change, TopicDocument
 
 
 class Gap(Enum):
@@ -49,7 +49,7 @@ class CompanionRevisions(NamedTuple):
     """The lowest revision that the client needs of each companion topic, by the topic's name."""
 
 
-class TopicView(ABC, Generic[D]):
+class TopicView[D: TopicDocument = Instance](ABC):
     """The list of one topic's documents. `loaded` is False until the first list arrives."""
 
     __slots__ = (
@@ -402,7 +402,7 @@ class PositionView(DocumentView):
         return Change(self.key, (), (), (), position.revision)
 
 
-def _by_id(documents: list[D]) -> tuple[D, ...]:
+def _by_id[D: TopicDocument](documents: list[D]) -> tuple[D, ...]:
     return tuple(sorted(documents, key=_id_of) if len(documents) > 1 else documents)
 
 

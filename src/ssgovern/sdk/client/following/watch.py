@@ -8,12 +8,13 @@ its shards has a current feed.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any, Generic, Protocol, TypeAlias
+from typing import Any, Protocol
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import (
     ORIGIN,
     SHARDS,
+    Instance,
     LogPosition,
     NodeId,
     Pattern,
@@ -23,10 +24,10 @@ from ssgovern.model import (
 )
 from ssgovern.sdk.client.following.applied import Applied
 from ssgovern.sdk.client.following.view import TopicView
-from ssgovern.sdk.client.values import Change, D
+from ssgovern.sdk.client.values import Change, TopicDocument
 from ssgovern.transport.signal import Signal
 
-Target: TypeAlias = ServiceKey | Pattern
+type Target = ServiceKey | Pattern
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +46,7 @@ def _shards_of(target: Target) -> list[ShardId]:
     return [shard_of(*target)]
 
 
-class Reader(Protocol[D]):
+class Reader[D: TopicDocument](Protocol):
     """A consumer of the changes of a watch."""
 
     def on_change(self, change: Change[D]) -> None:
@@ -55,7 +56,7 @@ class Reader(Protocol[D]):
         """Handle the end of the watch, because it failed or the client was closed."""
 
 
-class Watch(Generic[D]):
+class Watch[D: TopicDocument = Instance]:
     """The client's subscription to one service or pattern, shared by all that read it."""
 
     __slots__ = (

@@ -48,7 +48,7 @@ from ssgovern.sdk.client.following.watch import (
     Target,
     Watch,
 )
-from ssgovern.sdk.client.values import Change, ConnectionState, D
+from ssgovern.sdk.client.values import Change, ConnectionState, TopicDocument
 from ssgovern.wire.codec import decode, key_from_wire, key_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2, raw_pb2
@@ -170,7 +170,7 @@ class Watches:
 
     # --- readers ---------------------------------------------------------------------------
 
-    def open(self, target: Target, reader: Reader[D]) -> Watch[D]:
+    def open[D: TopicDocument](self, target: Target, reader: Reader[D]) -> Watch[D]:
         """Add a reader to the watch of a target, and return the watch.
 
         The reader's type of document must be that of the target's views (`view_of`). Raises
@@ -229,7 +229,7 @@ class Watches:
                 feed.expect(entry.view.key)
                 watch.became_stale(self._runtime.wall_ms())
 
-    def release(self, watch: Watch[D], reader: Reader[D]) -> None:
+    def release[D: TopicDocument](self, watch: Watch[D], reader: Reader[D]) -> None:
         """Remove a reader; removing the last one ends the watch."""
         watch.readers.remove(reader)
         if watch.readers or self._closed is not None or watch.error is not None:

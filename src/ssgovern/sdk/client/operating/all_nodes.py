@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Iterable
-from typing import TypeVar
 
 from google.protobuf.message import Message
 
@@ -15,11 +14,8 @@ from ssgovern.errors import DeadlineExceededError, Retry, SsGovernError, Unavail
 from ssgovern.model import NodeId, ShardId
 from ssgovern.sdk.client.connecting.session import ClientSession
 
-M = TypeVar("M", bound=Message)
-T = TypeVar("T")
 
-
-async def ask_nodes(
+async def ask_nodes[T](
     nodes: Iterable[NodeId], ask: Callable[[NodeId], Awaitable[T]]
 ) -> dict[NodeId, T | SsGovernError]:
     """Call `ask` for all nodes concurrently; return each response or error, in the given order."""
@@ -35,7 +31,7 @@ async def ask_nodes(
     return {node: task.result() for node, task in tasks.items()}
 
 
-def split_errors(
+def split_errors[T](
     outcomes: dict[NodeId, T | SsGovernError],
 ) -> tuple[dict[NodeId, T], dict[NodeId, SsGovernError]]:
     """Split the result of `ask_nodes` into responses and errors."""
@@ -56,7 +52,7 @@ def known_live_nodes(session: ClientSession) -> list[NodeId]:
     return sorted(filter(session.map.is_live, session.map.nodes))
 
 
-async def ask_node(
+async def ask_node[M: Message](
     session: ClientSession,
     node: NodeId,
     type_: int,
@@ -70,7 +66,7 @@ async def ask_node(
     return await session.ask(node, type_, request, answer, deadline)
 
 
-async def ask_each(
+async def ask_each[T](
     session: ClientSession, ask: Callable[[NodeId], Awaitable[T]], deadline: float
 ) -> tuple[dict[NodeId, T], tuple[tuple[int, str], ...]]:
     """Query every live node; return the responses, and the error messages of failed nodes.
@@ -84,7 +80,7 @@ async def ask_each(
     return answers, tuple((node, error.message) for node, error in errors.items())
 
 
-async def ask_all(
+async def ask_all[M: Message](
     session: ClientSession, type_: int, request: Message, answer: type[M], deadline: float
 ) -> tuple[list[M], tuple[tuple[int, str], ...]]:
     """Like `ask_each`, with the same request for every node."""
@@ -105,7 +101,7 @@ async def primaries_of(
     return groups
 
 
-async def ask_primaries(
+async def ask_primaries[T](
     shards: list[ShardId],
     route: Callable[[list[ShardId]], Awaitable[dict[NodeId, list[ShardId]]]],
     ask: Callable[[NodeId, list[ShardId]], Awaitable[T]],
@@ -133,7 +129,7 @@ async def ask_primaries(
         groups = await route([shard for node in errors for shard in groups[node]])
 
 
-async def _ask_groups(
+async def _ask_groups[T](
     groups: dict[NodeId, list[ShardId]], ask: Callable[[NodeId, list[ShardId]], Awaitable[T]]
 ) -> tuple[dict[NodeId, T], dict[NodeId, SsGovernError]]:
     return split_errors(await ask_nodes(groups, lambda node: ask(node, groups[node])))

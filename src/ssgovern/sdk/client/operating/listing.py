@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
-from typing import Generic, Protocol, TypeVar, cast
+from typing import Protocol, cast
 
 from google.protobuf.message import Message
 
@@ -24,9 +24,6 @@ from ssgovern.wire.codec import key_from_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
 
-P = TypeVar("P", bound=Message)
-L = TypeVar("L")
-
 
 class _Page(Protocol):
     """The field that all listing responses share."""
@@ -35,7 +32,7 @@ class _Page(Protocol):
 
 
 @dataclass(frozen=True, slots=True)
-class Listed(Generic[P, L]):
+class Listed[P: Message, L]:
     """Describes a listing: how to build its requests and read its responses."""
 
     kind: MessageType
@@ -71,7 +68,9 @@ async def list_services(
     return await list_all(session, listed, timeout_s)
 
 
-async def list_all(session: ClientSession, listed: Listed[P, L], timeout_s: float) -> list[L]:
+async def list_all[P: Message, L](
+    session: ClientSession, listed: Listed[P, L], timeout_s: float
+) -> list[L]:
     """Return all rows in key order. `timeout_s` applies to each page."""
 
     def deadline() -> float:

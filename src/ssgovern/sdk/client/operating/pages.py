@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
-
-T = TypeVar("T")
-K = TypeVar("K", str, bytes, tuple[str, str])
 
 
-def merge_pages(
+def merge_pages[T, K: (str, bytes, tuple[str, str])](
     rows: Iterable[T], ends: Iterable[K], key: Callable[[T], K], size: int
 ) -> tuple[list[T], K | None]:
     """Return up to `size` rows in key order, and the key to resume after (None at the end).

@@ -16,7 +16,6 @@ import asyncio
 import logging
 import math
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeAlias
 
 from ssgovern import limits
 from ssgovern.errors import DeadlineExceededError, ErrorCode, Retry, SsGovernError
@@ -33,7 +32,7 @@ from ssgovern.wire.pb import native_pb2
 
 _logger = logging.getLogger("ssgovern.client")
 
-Held: TypeAlias = tuple[ServiceKey, str]
+type Held = tuple[ServiceKey, str]
 
 ANSWER_TIMEOUT_S = 10.0
 SPREAD_S = 1.0

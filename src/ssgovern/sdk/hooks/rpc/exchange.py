@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from fnmatch import fnmatchcase
 from operator import methodcaller
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 import grpc
 
@@ -25,8 +25,8 @@ from ssgovern.sdk.hooks.pools import InstancePool, InstancePools
 from ssgovern.sdk.hooks.rpc.statuses import code_of, status_of
 from ssgovern.sdk.rules.language.model import CannedAnswer, ConnectionPolicy
 
-Shape: TypeAlias = Literal["unary_unary", "unary_stream", "stream_unary", "stream_stream"]
-ChannelOptions: TypeAlias = Sequence[tuple[str, Any]]
+Shape = Literal["unary_unary", "unary_stream", "stream_unary", "stream_stream"]
+type ChannelOptions = Sequence[tuple[str, Any]]
 
 CONNECT_S_MAX = 20.0
 """gRPC's own limit for one connection attempt."""

@@ -11,14 +11,12 @@ from functools import lru_cache, partial
 from hashlib import blake2b
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from operator import attrgetter, is_not, methodcaller
-from typing import TypeVar
 
 from ssgovern.model.hosts import folded, network_in
 from ssgovern.model.instance import Instance
 from ssgovern.sdk.rules.language.model import Key, Labels, Match, Patterns, SplitSide
 from ssgovern.sdk.rules.language.request import RequestFacts
 
-_T = TypeVar("_T")
 Predicate = Callable[[RequestFacts], bool]
 ValueTest = Callable[[str | None], bool]
 
@@ -259,10 +257,7 @@ def parse_address(text: str) -> IPv4Address | IPv6Address | None:
     return (address.ipv4_mapped or address) if isinstance(address, IPv6Address) else address
 
 
-_V = TypeVar("_V")
-
-
-def _on(read: Callable[[_T], _V], test: Callable[[_V], bool]) -> Callable[[_T], bool]:
+def _on[T, V](read: Callable[[T], V], test: Callable[[V], bool]) -> Callable[[T], bool]:
     return lambda subject: test(read(subject))
 
 
@@ -270,14 +265,14 @@ def _on(read: Callable[[_T], _V], test: Callable[[_V], bool]) -> Callable[[_T], 
 # a generator.
 
 
-def _all_of(tests: Sequence[Callable[[_T], bool]]) -> Callable[[_T], bool]:
+def _all_of[T](tests: Sequence[Callable[[T], bool]]) -> Callable[[T], bool]:
     if len(tests) <= 1:
         return tests[0] if tests else always
     left, right = _all_of(tests[: len(tests) // 2]), _all_of(tests[len(tests) // 2 :])
     return lambda subject: left(subject) and right(subject)
 
 
-def _any_of(tests: Sequence[Callable[[_T], bool]]) -> Callable[[_T], bool]:
+def _any_of[T](tests: Sequence[Callable[[T], bool]]) -> Callable[[T], bool]:
     if len(tests) == 1:
         return tests[0]
     left, right = _any_of(tests[: len(tests) // 2]), _any_of(tests[len(tests) // 2 :])

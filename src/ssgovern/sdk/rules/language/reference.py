@@ -12,7 +12,6 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from ipaddress import ip_network
-from typing import TypeVar
 
 from ssgovern.model.instance import Instance, for_http
 from ssgovern.sdk.rules.language import matching
@@ -33,8 +32,6 @@ from ssgovern.sdk.rules.language.model import (
     SwitchRule,
 )
 from ssgovern.sdk.rules.language.request import PlainRequest, RequestFacts
-
-R = TypeVar("R", bound=Rule)
 
 
 def fits_pattern(pattern: str, value: str | None) -> bool:
@@ -171,7 +168,7 @@ def decide(
     )
 
 
-def _first(rules: Sequence[R], request: RequestFacts) -> R | None:
+def _first[R: Rule](rules: Sequence[R], request: RequestFacts) -> R | None:
     return next((rule for rule in rules if holds(rule.match, request)), None)
 
 

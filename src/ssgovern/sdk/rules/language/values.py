@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from difflib import get_close_matches
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 from ssgovern.bilingual import Text
 from ssgovern.input_problems import InputProblem
@@ -39,7 +39,7 @@ _RATE = re.compile(rf"([0-9]{{1,10}}) ?/ ?{_NUMBER}? ?{_UNIT}")
 
 
 @dataclass(frozen=True, slots=True)
-class Reader(Generic[T]):
+class Reader[T]:
     """Reads a value, and tells forms and the reference what it accepts."""
 
     read: Read[T]
@@ -217,7 +217,7 @@ def rate(value: object) -> Rate:
     return Rate(int(found[1]), round(float(found[2] or 1) * _UNITS_S[found[3]], 12))
 
 
-def several(read: Read[T], *, may_be_empty: bool = False) -> Read[tuple[T, ...]]:
+def several[T](read: Read[T], *, may_be_empty: bool = False) -> Read[tuple[T, ...]]:
     """Return a reader of a list. A single value counts as a list of one."""
 
     def read_all(value: object) -> tuple[T, ...]:
@@ -234,7 +234,7 @@ def several(read: Read[T], *, may_be_empty: bool = False) -> Read[tuple[T, ...]]
     return Reader(read_all, read.fields if isinstance(read, Reader) else None, is_many=True)
 
 
-def by_name(read_name: Read[str], read: Read[T]) -> Read[tuple[tuple[str, T], ...]]:
+def by_name[T](read_name: Read[str], read: Read[T]) -> Read[tuple[tuple[str, T], ...]]:
     """Return a reader of a mapping with arbitrary keys. Its result is sorted by key."""
 
     def read_all(value: object) -> tuple[tuple[str, T], ...]:
@@ -270,6 +270,6 @@ def read_fields(value: object, fields: Fields, required: Sequence[str] = ()) -> 
     return found
 
 
-def record(make: Callable[..., T], fields: Fields, *required: str) -> Read[T]:
+def record[T](make: Callable[..., T], fields: Fields, *required: str) -> Read[T]:
     """Return a reader that passes the fields of a mapping to `make`."""
     return Reader(lambda value: make(**read_fields(value, fields, required)), fields)

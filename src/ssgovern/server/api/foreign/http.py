@@ -13,7 +13,7 @@ import json
 import logging
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import AbstractAsyncContextManager
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 from urllib.parse import parse_qsl, unquote
 
 from pydantic_core import PydanticSerializationError, from_json, to_json
@@ -239,7 +239,7 @@ def _encoded(response: Response, default_headers: Iterable[tuple[bytes, bytes]])
     return b"".join((STATUS_LINE[response.status], *head, b"\r\n", response.body))
 
 
-Handler: TypeAlias = Callable[[Request], Awaitable[Response]]
+type Handler = Callable[[Request], Awaitable[Response]]
 
 
 class Router:

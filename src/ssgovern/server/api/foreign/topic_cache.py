@@ -17,7 +17,7 @@ from collections import OrderedDict
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import Any, ClassVar, Generic, TypeAlias, TypeVar, cast
+from typing import Any, ClassVar, cast
 
 from google.protobuf.message import Message
 
@@ -41,13 +41,12 @@ _logger = logging.getLogger("ssgovern.node")
 _UNHEALTHY = model_pb2.Instance(unhealthy=True).SerializeToString()
 """An encoded instance without these bytes is healthy, and needs no decoding."""
 
-M = TypeVar("M", bound=Message)
 
-OnChange: TypeAlias = Callable[[ServiceKey, list[M], list[M]], None]
+type OnChange[M: Message] = Callable[[ServiceKey, list[M], list[M]], None]
 """Receives a key, its added or changed documents, and its removed ones. Must not raise."""
 
 
-class TopicCopy(DocumentView, Generic[M]):
+class TopicCopy[M: Message](DocumentView):
     """This node's up-to-date copy of one topic. Each kind of topic is a subclass.
 
     The documents are kept encoded, including the fields that only a foreign protocol knows.
@@ -158,7 +157,7 @@ class ChangeClock:
         return True
 
 
-class CachedTopic(Generic[M]):
+class CachedTopic[M: Message]:
     """The subscription to one topic or group. It lasts while it has listeners or observers.
 
     A failed subscription (`watch.error`) stays failed: open its target again to get a new one.
@@ -303,7 +302,7 @@ class _Room:
         self.is_full = False
 
 
-class TopicCache(Generic[M]):
+class TopicCache[M: Message]:
     """The subscriptions to one kind of topic, which all protocols of a node share.
 
     Its keys are plain: those of items lack the prefix of their topics.
@@ -599,6 +598,6 @@ def _check_target(target: Target) -> None:
         valid_key(*target)
 
 
-ServiceCache: TypeAlias = TopicCache[model_pb2.Instance]
-ItemCache: TypeAlias = TopicCache[configuration_pb2.ConfigVersion]
-CachedServices: TypeAlias = CachedTopic[model_pb2.Instance]
+type ServiceCache = TopicCache[model_pb2.Instance]
+type ItemCache = TopicCache[configuration_pb2.ConfigVersion]
+type CachedServices = CachedTopic[model_pb2.Instance]

@@ -15,13 +15,13 @@ from ssgovern.model import Instance, LogPosition, ServiceKey
 from ssgovern.model.topics import is_service
 from ssgovern.sdk.client.following.documents import ReceivedDocument
 from ssgovern.sdk.client.following.view import DocumentView, Gap, ServiceView, TopicView
-from ssgovern.sdk.client.values import Change, D
+from ssgovern.sdk.client.values import Change, TopicDocument
 from ssgovern.server.service.relayed_topic import RelayedTopic
 
 OnChange = Callable[[TopicChange], None]
 
 
-class RelayedView(TopicView[D]):
+class RelayedView[D: TopicDocument](TopicView[D]):
     """Gives `topic` each message that the view accepts."""
 
     def __init__(self, key: ServiceKey, on_change: OnChange) -> None:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from typing import TypeAlias
 
 from pydantic import BaseModel
 from pydantic.json_schema import models_json_schema
@@ -20,7 +19,7 @@ from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, STATUSES
 from ssgovern.server.api.http.request import EVENTS_MEDIA_TYPE, JSON_MEDIA_TYPE, PATCH_MEDIA_TYPE
 from ssgovern.version import __version__
 
-Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | None"
+type Json = dict[str, Json] | list[Json] | str | int | float | bool | None
 
 _REF = "#/components/schemas/{model}"
 _PATH_CHARS_MAX = {"id": limits.INSTANCE_ID_CHARS_MAX, "check": limits.CHECK_ID_BYTES_MAX}

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import lru_cache
-from typing import Literal, TypeVar, cast, get_args, get_origin
+from typing import Literal, cast, get_args, get_origin
 from urllib.parse import parse_qsl, unquote
 
 from pydantic import BaseModel, ValidationError
@@ -31,8 +31,6 @@ from ssgovern.server.service.access import Access, Principal
 from ssgovern.server.service.audit import Changed
 from ssgovern.server.service.guards import Actor
 from ssgovern.text import coerce, decode_text
-
-M = TypeVar("M", bound=BaseModel)
 
 JSON_MEDIA_TYPE = "application/json"
 PATCH_MEDIA_TYPE = "application/merge-patch+json"
@@ -147,7 +145,7 @@ def _decoded(name: str, part: str) -> str:
         raise InvalidArgumentError(f"{name} is not UTF-8", field=name) from None
 
 
-def query_of(kind: type[M], text: str) -> M:
+def query_of[M: BaseModel](kind: type[M], text: str) -> M:
     """Return the parameters of a request. Raises InvalidArgumentError, LimitExceededError."""
     is_short = len(text) <= _CACHED_QUERY_CHARS_MAX
     return cast("M", _short_query(kind, text)) if is_short else _parsed_query(kind, text)
@@ -159,7 +157,7 @@ def _short_query(kind: type[BaseModel], text: str) -> BaseModel:
     return _parsed_query(kind, text)
 
 
-def _parsed_query(kind: type[M], text: str) -> M:
+def _parsed_query[M: BaseModel](kind: type[M], text: str) -> M:
     try:
         pairs = parse_qsl(
             text,
@@ -192,7 +190,7 @@ def _parsed_query(kind: type[M], text: str) -> M:
         raise fault_of(error, kind) from None
 
 
-async def body_of(
+async def body_of[M: BaseModel](
     kind: type[M],
     receive: Receive,
     headers: Mapping[str, str],
@@ -226,7 +224,7 @@ async def body_of(
         raise fault_of(error, kind) from None
 
 
-def _body(kind: type[M], text: str) -> M:
+def _body[M: BaseModel](kind: type[M], text: str) -> M:
     """Parse a body strictly; if that fails, coerce its values and try once more."""
     try:
         return kind.model_validate_json(text, strict=True)

@@ -14,7 +14,7 @@ from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import dataclass
 from functools import cache, partial
-from typing import Any, Generic, TypeVar, TypeVarTuple
+from typing import Any, TypeVar, TypeVarTuple
 
 from google.protobuf.message import Message
 
@@ -54,14 +54,13 @@ from ssgovern.wire.codec import decode, error_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import model_pb2, native_pb2
 
-R = TypeVar("R", bound=Message)
 T = TypeVar("T")
 Ts = TypeVarTuple("Ts")
 _CAPABILITY = MessageType.CAPABILITY
 
 
 @dataclass(frozen=True, slots=True)
-class NativeOperation(Generic[R]):
+class NativeOperation[R: Message]:
     """One operation of a capability."""
 
     request: type[R]
@@ -80,7 +79,7 @@ class NativeOperation(Generic[R]):
     """
 
 
-class NativeRequest(Generic[R]):
+class NativeRequest[R: Message]:
     """A capability request in progress."""
 
     __slots__ = (

@@ -9,7 +9,7 @@ connection.
 from __future__ import annotations
 
 import asyncio
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.server.service.placement import Placement
@@ -30,10 +30,7 @@ class MapReceiver(Protocol):
         """Send one frame to the client."""
 
 
-F = TypeVar("F", bound=MapReceiver)
-
-
-class MapFollowers(Generic[F]):
+class MapFollowers[F: MapReceiver]:
     """The clients that follow the map, and the version last sent to each."""
 
     def __init__(self, placement: Placement) -> None:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Collection
 from itertools import count, islice
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.errors import ConfigError
@@ -26,8 +26,6 @@ The process's node id is never reused.
 """
 
 _DIRECTORY = re.compile(rf"process-([1-9][0-9]{{0,3}})({re.escape(LEFT)})?")
-
-S = TypeVar("S", bound=Section)
 
 
 class ProcessDirectories(NamedTuple):
@@ -119,7 +117,7 @@ def _node_id(config: ServerConfig, number: int) -> int:
     return number * limits.PROCESS_ID_STEP + config.node.id
 
 
-def _changed(section: S, **values: object) -> S:
+def _changed[S: Section](section: S, **values: object) -> S:
     return section.model_copy(update=values)
 
 

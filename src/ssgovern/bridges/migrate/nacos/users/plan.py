@@ -9,7 +9,7 @@ import hashlib
 import re
 from collections import defaultdict
 from dataclasses import dataclass, field
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
 from ssgovern import limits
 from ssgovern.bridges.migrate.nacos.users.accounts import NacosAccounts
@@ -28,7 +28,7 @@ from ssgovern.core.controller.access_codec import change_from_wire
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.wire.pb import access_pb2
 
-ImportStep: TypeAlias = Literal["add", "change", "keep"]
+ImportStep = Literal["add", "change", "keep"]
 
 _ADMIN_ROLE = "ROLE_ADMIN"
 _LDAP_PREFIX = "LDAP_"

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from dataclasses import dataclass, field
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from ssgovern.capabilities.telemetry.answers import TelemetryAnswer
 from ssgovern.capabilities.telemetry.console.addresses import TimeWindow
@@ -16,8 +16,6 @@ from ssgovern.capabilities.telemetry.console.frame import PageVisit
 from ssgovern.capabilities.telemetry.http import ask
 from ssgovern.capabilities.telemetry.queries import RecordsQuery
 from ssgovern.capabilities.telemetry.streaming import SUMMARY, Document, SlicedSearch, joined
-
-A = TypeVar("A", bound=TelemetryAnswer)
 
 _QUICK_S = 0.15
 _FIRST_S, _LATER_S = 0.25, 1.0
@@ -37,7 +35,9 @@ class _Scan:
     due_s: float = 0.0
 
 
-async def scanned(visit: PageVisit, query: RecordsQuery[A], window: TimeWindow) -> tuple[A, float]:
+async def scanned[A: TelemetryAnswer](
+    visit: PageVisit, query: RecordsQuery[A], window: TimeWindow
+) -> tuple[A, float]:
     """Return what a search has found so far, and the share of the work that is done."""
     at, kind = visit.address, query.kind
     fields = query.model_dump(exclude_defaults=True, exclude={"since", "until", "limit"})

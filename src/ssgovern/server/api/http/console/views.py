@@ -80,7 +80,7 @@ Orders = Mapping[str, Callable[[T], Any]]
 """Maps each column name to a sort key that puts the most important rows first."""
 
 
-def _ordered(found: list[T], sort: str, orders: Orders[T]) -> list[T]:
+def _ordered[T](found: list[T], sort: str, orders: Orders[T]) -> list[T]:
     """Sort rows by a column, stably."""
     order = orders.get(sort.removeprefix("-"))
     if order is None:

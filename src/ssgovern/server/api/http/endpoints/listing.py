@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Generic, Protocol, TypeVar
+from typing import Protocol
 
 from google.protobuf.message import Message
 
@@ -32,8 +32,6 @@ from ssgovern.server.service.placement import ALL_SHARDS, Placement, mask_of, ma
 from ssgovern.wire.codec import reach_to_wire
 from ssgovern.wire.frames import MessageType
 from ssgovern.wire.pb import native_pb2
-
-P = TypeVar("P", bound=Message)
 
 _PAUSE_S = 0.2
 _TOKEN_SEPARATOR = " "
@@ -217,7 +215,7 @@ class _PrimaryPages:
         return _merged(await self._primaries.pages(of_shards), request.page_size)
 
 
-class Primaries(Generic[P]):
+class Primaries[P: Message]:
     """Fetches a page from every primary. All fetches and retries share one deadline."""
 
     def __init__(self, cluster_client: ClusterClient, type_: MessageType, answer: type[P]) -> None:

@@ -15,7 +15,6 @@ import logging
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import suppress
 from functools import cache, lru_cache, partial
-from typing import TypeAlias
 from urllib.parse import unquote
 
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
@@ -60,8 +59,8 @@ from ssgovern.server.service.guards import forwarding
 
 log = logging.getLogger("ssgovern.http")
 
-Headers: TypeAlias = "dict[str, str]"
-Page: TypeAlias = "Callable[[Headers], Awaitable[tuple[int, Headers, bytes]]]"
+type Headers = dict[str, str]
+type Page = Callable[[Headers], Awaitable[tuple[int, Headers, bytes]]]
 """The handler of a read-only route that is not an API operation, such as `/metrics`."""
 
 _ON_EVERY_ANSWER = {

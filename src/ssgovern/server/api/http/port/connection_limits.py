@@ -13,14 +13,11 @@ is evicted.
 from __future__ import annotations
 
 from itertools import islice
-from typing import Generic, TypeVar
 
 from ssgovern.transport.shares import Shares
 
-T = TypeVar("T")
 
-
-class ConnectionTable(Generic[T]):
+class ConnectionTable[T]:
     """Tracks the state of each connection of one port, and selects connections to evict."""
 
     def __init__(self, connections_max: int, spare: int) -> None:

@@ -9,9 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from functools import lru_cache
-from typing import Generic, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import NamedTuple
 
 _ANY = ""
 """The trie key for a `{name}` segment.
@@ -22,7 +20,7 @@ _CACHED_PATHS_MAX = 1024
 _CACHED_PATH_CHARS_MAX = 256
 
 
-class RouteMatch(NamedTuple, Generic[T]):
+class RouteMatch[T](NamedTuple):
     """A matched route."""
 
     by_method: Mapping[str, T]
@@ -30,7 +28,7 @@ class RouteMatch(NamedTuple, Generic[T]):
     """The captured segments, still encoded."""
 
 
-class _Place(Generic[T]):
+class _Place[T]:
     __slots__ = ("by_method", "names", "next")
 
     def __init__(self) -> None:
@@ -39,7 +37,7 @@ class _Place(Generic[T]):
         self.names: tuple[str, ...] = ()
 
 
-class Routes(Generic[T]):
+class Routes[T]:
     """A routing table that matches request paths against patterns."""
 
     def __init__(self) -> None:

@@ -374,7 +374,7 @@ class HttpConnection(HttpToolsProtocol):
             self._websocket.close()
         super().shutdown()
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes) -> None:  # type: ignore[override]
         if self._websocket is not None:
             self._websocket.on_data(data)
             return
