@@ -144,6 +144,8 @@ def _no_thread_left() -> Iterator[None]:
     # Python lists a library's native thread, such as gRPC's, for ever once it has run Python code.
     new = set(threading.enumerate()) - before
     left = [thread for thread in new if not isinstance(thread, threading._DummyThread)]
+    # AnyIO has one pool for the whole process, whose threads end after 10 idle seconds.
+    left = [thread for thread in left if thread.name != "AnyIO worker thread"]
     for thread in left:
         # A thread that is already stopping may need a moment.
         thread.join(2.0)

@@ -86,6 +86,12 @@ class Socket:
         """End the connection as an exit or a load balancer does."""
         self._writer.close()
 
+    async def __aenter__(self):
+        return await self.open()
+
+    async def __aexit__(self, *_):
+        self.cut()
+
     def _flush(self):
         self._writer.write(b"".join(self.frames.data_to_send()))
 

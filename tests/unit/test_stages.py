@@ -67,8 +67,7 @@ def test_the_workflow_runs_every_target() -> None:
         re.findall(r"^(test[\w-]*|oldest|compat):", (ROOT / "Makefile").read_text(), re.M)
     )
     jobs = yaml.safe_load((ROOT / ".github/workflows/ci.yml").read_text())["jobs"]
-    matrix = jobs["test"]["strategy"]["matrix"]
-    in_ci = {*matrix["target"], *(each["target"] for each in matrix["include"])}
+    in_ci = set(jobs["test"]["strategy"]["matrix"]["target"])
     assert {"run": ".ci/run compat"} in jobs["compat"]["steps"]
     assert jobs["image"]["steps"][-1]["run"].endswith("make test-image")
     assert targets >= set(TARGETS.values())

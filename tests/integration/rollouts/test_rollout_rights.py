@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import signal
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
@@ -67,11 +68,15 @@ def test_a_team_steers_only_its_own_rollouts(tmp_path: Path) -> None:
         registry.register("orders", host="127.0.0.1", port=3, version="v2")
         status = partial(run, caller, "rollout status orders")
         wait_until(lambda: "promote" in status(), status)
-        for command in ("hold", "promote", "abort"):
+        for command in ("hold", "resume", "promote", "abort"):
             assert "lacks the right" in run(caller, f"rollout {command} orders", 1)
         run(owner, "rollout hold orders")
-        run(owner, "rollout abort orders")
-        assert "aborted" in run(owner, "rollout status orders --wait", 1)
+        wait_until(lambda: "put on hold" in status(), status)
+        with ThreadPoolExecutor() as pool:
+            waiting = pool.submit(run, owner, "rollout resume orders --wait", 1)
+            wait_until(lambda: "resumed by" in status(), status)
+            run(owner, "rollout abort orders")
+            assert "aborted" in waiting.result()
 
 
 def test_a_wait_for_an_approval_that_never_comes_fails(tmp_path: Path) -> None:

@@ -654,6 +654,7 @@ _ELSEWHERE = {
     "cluster leave": "unit/cli/test_cluster_commands.py",
     "rollout start": "integration/rollouts/test_rollouts.py",
     "rollout status": "integration/rollouts/test_rollout_rights.py",
+    "rollout resume": "integration/rollouts/test_rollout_rights.py",
     "rollout promote": "integration/rollouts/test_rollouts.py",
 }
 """These wait for a process, and not for one change. Each file runs its command with `--wait`."""

@@ -347,6 +347,8 @@ def _cases() -> dict[str, tuple[Message, bytes]]:
         ("await-other-nodes", applied_pb2.AwaitAppliedRequest(service=KEY, nodes=[2, 300])),
         ("applied-other-nodes", applied_pb2.AwaitAppliedResponse(nodes={300: applied})),
         ("register-reach", native_pb2.RegisterRequest(reach=[KEY])),
+        ("renewal-of-a-stream", native_pb2.Renewal(stream_serial=300, is_release=True)),
+        ("polling-without-upgrade", health_pb2.PollingFacts(without_upgrade=["web"])),
         ("renew-reach", native_pb2.RenewRequest(reach=[KEY])),
         ("read-shard-optional", native_pb2.ReadShardRequest(optional=["transactions"])),
         ("read-shard-left-out", native_pb2.ReadShardResponse(left_out=["transactions"])),

@@ -122,7 +122,8 @@ def _id(text: Any) -> bytes:
 
 
 def _base64(text: Any) -> bytes:
-    return b64decode(text + "==", altchars=b"-_")
+    # Protobuf's JSON allows both alphabets, with or without padding.
+    return b64decode((text + "==").replace("-", "+").replace("_", "/"))
 
 
 def _string(text: Any) -> str:

@@ -39,6 +39,7 @@ from ssgovern.core.storage.envelope import (
     encode_envelope,
     envelope_bytes,
     header_crc,
+    salted_crc,
 )
 from ssgovern.core.storage.files import (
     TEMPORARY_SUFFIX,
@@ -298,7 +299,7 @@ class BackupWriter:
         document = json.dumps(manifest.document(), indent=1, ensure_ascii=True)
         await self._piece(_MANIFEST, document.encode())
         begins = _OFFSET.pack(at)
-        crc = zlib.crc32(begins, self._salt + self._offset)
+        crc = salted_crc(begins, self._salt, self._offset)
         await self._write(_TRAILER.pack(at, crc))
         try:
             await self._disk.sync(self._temporary)
@@ -323,7 +324,7 @@ class BackupWriter:
                 f"{limits.BACKUP_PIECE_BYTES_MAX}"
             )
         head = _PIECE_AFTER_CRC.pack(len(body), kind)
-        crc = zlib.crc32(body, zlib.crc32(head, self._salt + self._offset))
+        crc = zlib.crc32(body, salted_crc(head, self._salt, self._offset))
         await self._write(_CRC.pack(crc) + head + body)
 
     async def _write(self, encoded: bytes) -> None:
@@ -431,7 +432,7 @@ class Backup:
         if offset < _HEADER_BYTES or len(trailer) != _TRAILER.size:
             raise self._corruption(0, "the backup is cut short")
         at, crc = _TRAILER.unpack(trailer)
-        valid = zlib.crc32(_OFFSET.pack(at), self._salt + offset) == crc
+        valid = salted_crc(_OFFSET.pack(at), self._salt, offset) == crc
         if not valid or not _HEADER_BYTES <= at <= offset - _PIECE.size:
             raise self._corruption(offset, "the backup is cut short, or its end is damaged")
         return int(at)
@@ -458,7 +459,7 @@ class Backup:
         if length > min(limits.BACKUP_PIECE_BYTES_MAX, self.size_bytes - offset - _PIECE.size):
             raise self._corruption(offset, "a piece is longer than the backup")
         body = self._disk.read(self._name, offset + _PIECE.size, length)
-        expected = zlib.crc32(body, zlib.crc32(head[_CRC.size :], self._salt + offset))
+        expected = zlib.crc32(body, salted_crc(head[_CRC.size :], self._salt, offset))
         if len(body) != length or crc != expected:
             raise self._corruption(offset, "a piece is damaged")
         return kind, body

@@ -15,9 +15,15 @@ from typing import Final
 from ssgovern.errors import ConfigError, CorruptionError
 
 IDENTITY_BYTES: Final = 16
+CRC_MASK: Final = 0xFFFF_FFFF
 _PREFIX: Final = struct.Struct(">8sI")
 _CRC: Final = struct.Struct(">I")
 _FIELDS_OFFSET: Final = _PREFIX.size + _CRC.size
+
+
+def salted_crc(data: bytes | memoryview, salt: int, offset: int) -> int:
+    """Return a checksum that holds only at this offset of a file with this salt."""
+    return zlib.crc32(data, (salt + offset) & CRC_MASK)
 
 
 def envelope_bytes(fields: struct.Struct) -> int:

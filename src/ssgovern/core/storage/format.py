@@ -25,6 +25,7 @@ from typing import Final, NamedTuple
 from ssgovern import limits
 from ssgovern.compiled import twin
 from ssgovern.core.storage.envelope import (
+    CRC_MASK,
     IDENTITY_BYTES,
     decode_envelope,
     encode_envelope,
@@ -175,8 +176,7 @@ def encode_records(entries: Iterable[LogEntry], lsn: int, synced_lsn: int, salt:
                 limit="WAL_RECORD_BYTES_MAX",
             )
         header = pack(length, synced_lsn, kind, shard, epoch, revision)
-        # `seed` needs no masking, because crc32 uses only the low 32 bits of its start value.
-        add(pack_crc(crc32(body, crc32(header, seed))))
+        add(pack_crc(crc32(body, crc32(header, seed & CRC_MASK))))
         add(header)
         add(body)
         seed += RECORD_HEADER_BYTES + length
@@ -199,7 +199,7 @@ def parse_records(buffer: bytes, lsn: int, salt: int) -> Parsed:
         end = body + length
         if end > size:
             return Parsed(records, position, length > body_bytes_max)
-        if crc32(view[position + 4 : end], seed + position) != crc:
+        if crc32(view[position + 4 : end], (seed + position) & CRC_MASK) != crc:
             return Parsed(records, position, damaged=True)
         add(make((lsn + position, synced_lsn, kind, shard, epoch, revision, buffer[body:end])))
         position = end

@@ -36,6 +36,7 @@ from ssgovern.core.storage.envelope import (
     encode_envelope,
     envelope_bytes,
     header_crc,
+    salted_crc,
 )
 from ssgovern.core.storage.files import (
     TEMPORARY_SUFFIX,
@@ -78,7 +79,7 @@ def encode_snapshot(
     offset, part_bytes, chunk_count, chunk_bytes = HEADER_BYTES, HEADER_BYTES, 0, 0
     for chunk in chunks:
         length = len(chunk).to_bytes(4, "big")
-        crc = zlib.crc32(chunk, zlib.crc32(length, salt + offset))
+        crc = zlib.crc32(chunk, salted_crc(length, salt, offset))
         parts += (_CRC.pack(crc), length, chunk)
         offset += _CHUNK.size + len(chunk)
         part_bytes += _CHUNK.size + len(chunk)
@@ -88,7 +89,7 @@ def encode_snapshot(
             yield b"".join(parts)
             parts, part_bytes = [], 0
     footer = _FOOTER.pack(0, _FOOTER_MARK, chunk_count, chunk_bytes)[_CRC.size :]
-    parts += (_CRC.pack(zlib.crc32(footer, salt + offset)), footer)
+    parts += (_CRC.pack(salted_crc(footer, salt, offset)), footer)
     yield b"".join(parts)
 
 
@@ -150,7 +151,7 @@ class SnapshotFile:
             if offset + length > self.size_bytes:
                 raise self._corruption(offset, "a chunk is longer than the snapshot")
             chunk = self._disk.read(self.name, offset + _CHUNK.size, length)
-            expected = zlib.crc32(chunk, zlib.crc32(head[_CRC.size :], self._salt + offset))
+            expected = zlib.crc32(chunk, salted_crc(head[_CRC.size :], self._salt, offset))
             if len(chunk) != length or crc != expected:
                 raise self._corruption(offset, "a chunk is damaged")
             yield chunk
@@ -160,7 +161,7 @@ class SnapshotFile:
         footer = self._disk.read(self.name, offset, _FOOTER.size + 1)
         valid = (
             len(footer) == _FOOTER.size
-            and _CRC.unpack_from(footer)[0] == zlib.crc32(footer[_CRC.size :], self._salt + offset)
+            and _CRC.unpack_from(footer)[0] == salted_crc(footer[_CRC.size :], self._salt, offset)
             and _FOOTER.unpack(footer)[2:] == (chunk_count, chunk_bytes)
         )
         if not valid:

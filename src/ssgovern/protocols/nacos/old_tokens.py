@@ -140,7 +140,7 @@ def _verified(token: str, secret: bytes) -> OldClaim | None:
     if not hmac.compare_digest(_base64(expected), signature):
         return None
     try:
-        fields = json.loads(urlsafe_b64decode(f"{payload}=="))
+        fields = json.loads(urlsafe_b64decode(payload))
     except ValueError:
         return None
     match fields:

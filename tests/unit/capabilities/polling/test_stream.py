@@ -61,15 +61,16 @@ def test_a_drain_waits_for_a_stream_also_after_it_has_closed():
 
 def test_changes_to_an_unknown_state_are_not_applied():
     async def body(cluster):
-        socket, web = await Socket(1).open(), Poller("web", 1, "orders")
-        added = {"id": web.id, "changes": {"services": [{"service": "stock"}]}}
-        assert (await socket.ask(poll=added | {"serial": 1}))[1]["resend"]
-        await socket.ask(poll={"id": web.id, "serial": 2, "state": web.state()})
-        assert (await socket.ask(poll=added | {"serial": 4}))[1]["resend"]
-        await socket.ask(poll=added | {"serial": 3})
-        await until(lambda: cluster.programs_at(1) == 1)
-        assert len((await cluster.admin.subscribers("stock")).subscribers) == 1
-        assert (await socket.ask(poll={"id": "another-one", "serial": 1}))[0] == 400
+        web = Poller("web", 1, "orders")
+        async with Socket(1) as socket:
+            added = {"id": web.id, "changes": {"services": [{"service": "stock"}]}}
+            assert (await socket.ask(poll=added | {"serial": 1}))[1]["resend"]
+            await socket.ask(poll={"id": web.id, "serial": 2, "state": web.state()})
+            assert (await socket.ask(poll=added | {"serial": 4}))[1]["resend"]
+            await socket.ask(poll=added | {"serial": 3})
+            await until(lambda: cluster.programs_at(1) == 1)
+            assert len((await cluster.admin.subscribers("stock")).subscribers) == 1
+            assert (await socket.ask(poll={"id": "another-one", "serial": 1}))[0] == 400
 
     with_polled_cluster(body)
 
@@ -80,24 +81,28 @@ def test_a_stream_has_the_rights_of_its_token():
     async def body(cluster):
         admin, access = cluster.admin, AccessAdministration(cluster.admin)
         await access.create_token(roles=["admin"])
-        assert (await Socket(1).open()).status == 401
+        async with Socket(1) as refused:
+            assert refused.status == 401
         own = ("default", "default/web", ["register"])
         await access.set_role("web", [own, ("default", "default/orders", ["read"])])
         created = await access.create_token(roles=["web"])
         web = Streamer("web", 1, "orders", serves="web", token=created.token)
         cluster.start(web)
         await web.ready()
-        socket = await Socket(1, "timeout_ms=600000", web.authorization).open()
-        other = {"path": "services/default/orders/instances/a", "body": {"host": "h", "port": 1}}
-        assert (await socket.ask(method="PUT", **other))[0] == 403
-        assert (await socket.ask(path="../../access/users"))[0] == 404
-        await access.set_role("web", [own])
-        await admin.register("orders", host="hidden", port=1)
-        await asyncio.sleep(10)
-        assert "hidden" not in json.dumps(web.answers)
-        assert "'read'" in web.services["orders"]["problem"]
-        await access.revoke_token(created.token.split("_")[1])
-        assert "token" in await socket.closed()
+        async with Socket(1, "timeout_ms=600000", web.authorization) as socket:
+            other = {
+                "path": "services/default/orders/instances/a",
+                "body": {"host": "h", "port": 1},
+            }
+            assert (await socket.ask(method="PUT", **other))[0] == 403
+            assert (await socket.ask(path="../../access/users"))[0] == 404
+            await access.set_role("web", [own])
+            await admin.register("orders", host="hidden", port=1)
+            await asyncio.sleep(10)
+            assert "hidden" not in json.dumps(web.answers)
+            assert "'read'" in web.services["orders"]["problem"]
+            await access.revoke_token(created.token.split("_")[1])
+            assert "token" in await socket.closed()
 
     with_polled_cluster(body, settings=GUARDED, token=ADMIN.text)
 
@@ -121,7 +126,8 @@ def test_a_program_learns_that_its_lease_is_not_renewed():
 
 def test_another_sites_page_cannot_open_a_stream():
     async def body(_cluster):
-        assert (await Socket(1, origin="https://elsewhere.example").open()).status == 403
+        async with Socket(1, origin="https://elsewhere.example") as refused:
+            assert refused.status == 403
 
     with_polled_cluster(body)
 
@@ -133,9 +139,9 @@ def test_another_sites_page_cannot_open_a_stream():
 )
 def test_a_bad_message_ends_the_stream_with_its_reason(text, reason):
     async def body(_cluster):
-        socket = await Socket(1).open()
-        socket.send_text(text)
-        assert reason in await socket.closed()
+        async with Socket(1) as socket:
+            socket.send_text(text)
+            assert reason in await socket.closed()
 
     with_polled_cluster(body)
 

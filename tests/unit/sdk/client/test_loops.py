@@ -87,6 +87,7 @@ def test_a_client_says_that_it_belongs_to_another_loop() -> None:
     asyncio.run(second())
 
 
+@pytest.mark.filterwarnings("ignore:.*multi-threaded.*:DeprecationWarning")
 def test_a_forked_child_keeps_no_connection() -> None:
     """A forked child neither keeps the parent's connection open nor disturbs it."""
 

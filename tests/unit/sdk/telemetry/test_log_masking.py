@@ -89,7 +89,7 @@ def test_the_share_keeps_whole_requests_and_all_errors(tap: LogTap) -> None:
 
 def test_lines_that_opentelemetry_exports_are_left_to_it(tap: LogTap) -> None:
     """Otherwise the collector would store them twice."""
-    from opentelemetry.sdk._logs import LoggingHandler
+    from opentelemetry.instrumentation.logging.handler import LoggingHandler
 
     logger = logging.Logger("shop")
     exporter = type("Quiet", (MaskingEmit,), {"__module__": LoggingHandler.__module__})

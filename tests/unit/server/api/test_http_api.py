@@ -531,7 +531,8 @@ def test_the_description_is_served_and_complete(site: Site) -> None:
 @pytest.mark.parametrize(
     "operation",
     # `test_http_fuzz.py` checks `getReporting`, which needs a whole node.
-    [each for each in OPERATIONS if each.method == "GET" and each.id != "getReporting"],
+    # `openStream` answers with a WebSocket, whose messages `support.streamers` checks.
+    [e for e in OPERATIONS if e.method == "GET" and e.id not in ("getReporting", "openStream")],
     ids=lambda each: each.id,
 )
 def test_responses_match_their_schemas(operation: Operation, site: Site) -> None:

@@ -8,11 +8,10 @@ Entries that are off or have ended count too, since their owner can turn them on
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from os.path import commonprefix
 from typing import NamedTuple
 
 from ssgovern.capabilities.rules.checking.expressions import literal_start
-from ssgovern.capabilities.rules.checking.overlap import covers
+from ssgovern.capabilities.rules.checking.overlap import common_start, covers
 from ssgovern.sdk.rules.language.entries import ANY_HOST, closeness, encoded
 from ssgovern.sdk.rules.language.matching import WILDCARD, split_negated
 from ssgovern.sdk.rules.language.model import EntryRule, Match, RuleDocument
@@ -57,7 +56,7 @@ def first_collision(
         if each.hosts or not _is_catch_all(paths.pattern)
     ]
     # A gateway may have thousands of entries, and most documents' paths begin differently.
-    stem = commonprefix([paths.start for _, paths in own])  # noqa: RUF071 - may end in a segment
+    stem = common_start([paths.start for _, paths in own])
     served = [e for e in served if e[1].start.startswith(stem) or stem.startswith(e[1].start)]
     earlier = [each for version in stored for each in _entries(version)]
     # A document's entries share its hosts, so most hosts rank the documents in the same way.

@@ -7,9 +7,8 @@ certain, so a rule that could match a request is never rejected.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from ipaddress import ip_network
-from os.path import commonprefix
 
 from ssgovern.sdk.rules.language.items import ROLLOUT_ORDER
 from ssgovern.sdk.rules.language.matching import (
@@ -74,7 +73,14 @@ def _stem(match: Match) -> str:
     if match.any or not match.path or any(each[:1] != "/" for each in match.path):
         return ""
     starts = [re.split(r"[*{]", each, maxsplit=1)[0] for each in match.path]
-    return commonprefix(starts)  # noqa: RUF071 - a pattern may end inside a segment
+    return common_start(starts)
+
+
+def common_start(texts: Collection[str]) -> str:
+    """Return the longest text with which all these begin. It may end inside a path's segment."""
+    first, last = min(texts, default=""), max(texts, default="")
+    pairs = enumerate(zip(first, last, strict=False))
+    return first[: next((at for at, (one, other) in pairs if one != other), len(first))]
 
 
 def covers(wide: Match, narrow: Match) -> bool:

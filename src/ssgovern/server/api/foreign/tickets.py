@@ -140,7 +140,7 @@ def _masked(secret: str, hashed: bytes, claim: str) -> str:
 def _claimed(ticket: str) -> tuple[TicketHolder, int]:
     """Return a ticket's user and its end, both unverified. Raises ValueError."""
     name, _, until_ms = ticket.rpartition(".")[0].removeprefix(TICKET_PREFIX).partition(".")
-    user, _, strength = urlsafe_b64decode(f"{name}==").decode().partition(" ")
+    user, _, strength = urlsafe_b64decode(name).decode().partition(" ")
     return TicketHolder(user, _IS_WEAK.get(strength)), int(until_ms)
 
 

@@ -49,7 +49,7 @@ def secret_of(token: str) -> bytes:
     found = _TOKEN.fullmatch(token)
     try:
         if found is not None:
-            return urlsafe_b64decode(f"{found[1]}==")
+            return urlsafe_b64decode(found[1])
     except binascii.Error:
         pass
     raise InvalidArgumentError("malformed lease token", field=HEADER)

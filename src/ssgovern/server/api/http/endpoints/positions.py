@@ -55,7 +55,7 @@ def known_at(cluster_id: bytes, reach: Reach | None, pattern: Pattern, position:
     if bound != _bound_to(cluster_id, reach):
         return known
     try:
-        raw = urlsafe_b64decode(packed + "=" * (-len(packed) % 4))
+        raw = urlsafe_b64decode(packed)
         message = native_pb2.ChangesRequest.FromString(
             zlib.decompressobj().decompress(raw, _RAW_BYTES_MAX)
         )

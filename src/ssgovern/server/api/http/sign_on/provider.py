@@ -158,7 +158,7 @@ def _refuse_shared_secret(id_token: str) -> None:
     """Name the setting to change if a token is signed with the client's secret."""
     # A malformed token is left to the verification, which says what is wrong with it.
     with suppress(ValueError, AttributeError):
-        header = json.loads(base64.urlsafe_b64decode(id_token.partition(".")[0] + "=="))
+        header = json.loads(base64.urlsafe_b64decode(id_token.partition(".")[0]))
         if (algorithm := header.get("alg")) in ("HS256", "HS384", "HS512"):
             raise UnauthenticatedError(
                 f"the provider signs ID tokens with {algorithm}, which is refused: set this"
