@@ -81,6 +81,13 @@ def test_commands_and_http_show_what_is_stuck(bank: Bank) -> None:
         ]
         refused = http.post(f"{api}/{quote(SAGA, safe='')}/settle", json={"branch": "all"})
         assert "abort it first" in refused.json()["detail"]
+        stale = {"branch": "all", "if_state": "committing"}
+        refused = http.post(f"{api}/{quote(bank.xid, safe='')}/settle", json=stale)
+        assert "is undoing, not committing" in refused.json()["detail"]
+        node = ("-s", bank.site.node.address, "--token", bank.site.token)
+        words = "settle", bank.xid, "--branch", "all", "--if-state", "committing"
+        failed = run_forked("transactions", *words, *node)
+        assert (failed.returncode, "is undoing, not committing" in failed.stderr) == (1, True)
         assert http.get(f"{api}/nothing").status_code == 404
         assert "ssgovern_transactions_stuck 1.0" in http.get("/metrics").text
 

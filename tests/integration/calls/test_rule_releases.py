@@ -53,6 +53,26 @@ def test_a_release_changes_all_documents_or_none(
     assert registry.configuration.items() == before
 
 
+def test_a_command_that_states_an_old_version_changes_nothing(
+    rules_node: NodeProcess, service: str, tmp_path: Path
+) -> None:
+    """The same command succeeds with the newest version."""
+
+    def run(if_version: int, *words: str) -> None:
+        options = "--if-version", str(if_version), "-s", rules_node.address
+        done = CliRunner().invoke(rules, [*words, *options], catch_exceptions=False)
+        assert done.exit_code == 0, done.output
+
+    file, title = tmp_path / "limit.yaml", f"{service}.limit"
+    for newest, words in enumerate(
+        [("apply", str(file)), ("apply", str(file)), ("restore", title, "1"), ("delete", title)]
+    ):
+        file.write_text(f"kind: limit\nservice: {service}\nrules: [{{rate: 1{newest}/s}}]\n")
+        with pytest.raises(ssgovern.RevisionConflictError):
+            run(abs(newest - 1), *words)
+        run(newest, *words)
+
+
 def test_a_misspelt_fallback_is_named_before_an_outage(
     rules_node: NodeProcess, registry: ssgovern.blocking.Registry, service: str, tmp_path: Path
 ) -> None:

@@ -347,11 +347,11 @@ class RuleStore:
         return {each.name: numbers[each.name.item] for each in changes}
 
     async def restore(
-        self, name: DocumentName, version: int, *, comment: str = ""
+        self, name: DocumentName, version: int, *, comment: str = "", if_version: int | None = None
     ) -> ConfigVersion:
         """Publish an earlier version again."""
         wanted = pb.ConfigVersion(restores=version)
-        return await self._write(name, wanted, comment, None, force=False)
+        return await self._write(name, wanted, comment, if_version, force=False)
 
     async def _find_switch(self, service: str, switch: str) -> tuple[StoredDocument, Rule]:
         switches = [

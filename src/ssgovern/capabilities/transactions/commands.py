@@ -202,9 +202,11 @@ async def unknown(target: Target, /, database: str, since: float, until: float |
     return EXIT_FAILED if lost else EXIT_OK
 
 
-async def _intervene(target: Target, id_: str, action: str, branch: str = "") -> None:
+async def _intervene(
+    target: Target, id_: str, action: str, branch: str = "", if_state: str | None = None
+) -> None:
     async with _operating(target) as operator:
-        status = await operator.intervene(id_, action, branch)
+        status = await operator.intervene(id_, action, branch, if_state)
     if target.json:
         print_json(status.model_dump())
     else:
@@ -297,11 +299,16 @@ async def _warn_of_message(target: Target, id_: str) -> None:
 @click.option(
     "--branch", required=True, metavar="NUMBER|all", help="As `transactions show` lists it."
 )
+@click.option(
+    "--if-state",
+    type=click.Choice(["open", "committing", "undoing"], case_sensitive=False),
+    help="Only if the transaction is in this state.",
+)
 @client_command
-async def settle(target: Target, /, id_: str, branch: str) -> None:
+async def settle(target: Target, /, id_: str, branch: str, if_state: str | None) -> None:
     """Mark a branch as handled by hand, so that it gets no more instructions.
 
     First do what its instruction would have done. Once no branch remains, the transaction ends as
     it was decided, and its locks are freed.
     """
-    await _intervene(target, id_, "settle", branch)
+    await _intervene(target, id_, "settle", branch, if_state)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from typing import Literal
 
 from pydantic import Field
 from starlette.types import Scope
@@ -40,6 +41,9 @@ class SettleAsk(Ask):
     """Selects what to settle."""
 
     branch: str = Field(max_length=20, description="a branch's number, or all")
+    if_state: Literal["open", "committing", "undoing"] | None = Field(
+        default=None, description="only if the transaction is in this state"
+    )
 
 
 async def _operator(context: ApiContext, request: ApiRequest) -> TransactionOperator:
@@ -70,21 +74,29 @@ async def _show(context: ApiContext, request: ApiRequest) -> Answer:
 
 
 async def intervene(
-    port: HttpPort, scope: Scope, namespace: str, id_: str, action: str, branch: str
+    port: HttpPort,
+    scope: Scope,
+    namespace: str,
+    id_: str,
+    action: str,
+    branch: str,
+    if_state: str | None = None,
 ) -> bodies.TransactionStatus:
     """Retry, abort or settle for a caller of the HTTP API or the console."""
     with guards.admit(actor_of(port.access, scope), action, namespace, id_) as permit:
         registry = await port.backend.cluster_client.registry(namespace)
         operator = TransactionOperator(registry, HTTP_FORWARD_MS / 1000)
-        status = await operator.intervene(id_, action, branch)
+        status = await operator.intervene(id_, action, branch, if_state)
         permit.changes = [(f"branch {branch}", "", "settled")] if action == "settle" else []
     return status
 
 
 async def _intervene(action: str, context: ApiContext, request: ApiRequest) -> Answer:
     namespace, id_ = request.path["namespace"], request.path["id"]
-    branch = request.body.branch if isinstance(request.body, SettleAsk) else ""
-    return Answer(await intervene(context, request.scope, namespace, id_, action, branch))
+    body = request.body if isinstance(request.body, SettleAsk) else SettleAsk(branch="")
+    return Answer(
+        await intervene(context, request.scope, namespace, id_, action, body.branch, body.if_state)
+    )
 
 
 def _intervention(action: str, summary: str, body: type[Ask] | None = None) -> Operation:

@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 
 from ssgovern.capabilities.transactions import bodies, progress
 from ssgovern.capabilities.transactions.reasons import why_no_worker
-from ssgovern.errors import InvalidArgumentError
+from ssgovern.errors import InvalidArgumentError, RevisionConflictError
 from ssgovern.model import DEFAULT_GROUP, check_name
 from ssgovern.sdk.transactions.client import Coordinator
 from ssgovern.sdk.transactions.ids import READ, TRANSACTIONS
@@ -114,9 +114,12 @@ class TransactionOperator:
         )
 
     async def intervene(
-        self, transaction_id: str, action: str, branch: str = ""
+        self, transaction_id: str, action: str, branch: str = "", if_state: str | None = None
     ) -> bodies.TransactionStatus:
-        """Retry, abort or settle. To settle, `branch` is a branch's number or `ALL_BRANCHES`."""
+        """Retry, abort or settle. To settle, `branch` is a branch's number or `ALL_BRANCHES`.
+
+        Raises RevisionConflictError if the transaction is in another state than `if_state`.
+        """
         if action not in _ACTIONS:
             raise InvalidArgumentError(f"unknown action {action[:50]!r}", field="action")
         number = 0
@@ -128,6 +131,10 @@ class TransactionOperator:
                 raise InvalidArgumentError(
                     f"name the branch to settle by its number, or {ALL_BRANCHES!r}", field="branch"
                 )
+        if if_state and (state := (await self.show(transaction_id)).status.state) != if_state:
+            raise RevisionConflictError(
+                f"{transaction_id} is {state}, not {if_state}: check what its branches need now"
+            )
         return _status(await self._coordinator.intervene(transaction_id, _ACTIONS[action], number))
 
 

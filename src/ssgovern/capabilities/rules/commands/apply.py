@@ -21,7 +21,9 @@ from ssgovern.capabilities.rules.commands.results import (
     LISTED_MAX,
     RuleChange,
     change_options,
+    check_one_document,
     finish,
+    if_version_option,
     print_change,
     warnings_json,
 )
@@ -40,7 +42,7 @@ from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json
 from ssgovern.cli.services.groups import print_group_advice
-from ssgovern.errors import PermissionDeniedError, SsGovernError
+from ssgovern.errors import PermissionDeniedError, RevisionConflictError, SsGovernError
 from ssgovern.sdk.configuration.hazards import in_safe_order
 from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.sdk.rules.language.items import DocumentName
@@ -101,6 +103,20 @@ def _removed(before: Sequence[Rule], after: Sequence[Rule]) -> list[str]:
 def _differs(stored: StoredDocument, checked: CheckedDocument) -> bool:
     # A stored document may have compiled `{name:path}` as plain text, unlike the same text today.
     return stored.text.strip() != checked.text.strip() or stored.document != checked.document
+
+
+def _check_version(
+    name: DocumentName, stored: Mapping[DocumentName, StoredDocument], if_version: int
+) -> None:
+    """Compare with the version that was read. The nodes refuse a write after a later one."""
+    newest = stored[name].newest if name in stored else 0
+    if newest != if_version:
+        found = f"is at version {newest}" if newest else "does not exist"
+        raise RevisionConflictError(
+            f"{name.title} {found}, and --if-version is {if_version}: compare with"
+            " `ss-govern rules diff`, and apply again",
+            version=newest,
+        )
 
 
 async def _denials(store: RuleStore, changed: Sequence[LocalDocument]) -> list[SsGovernError]:
@@ -192,6 +208,7 @@ Examples:
 @click.option(
     "--as-release", "release", metavar="NAME", help="Publish all changes as one atomic release."
 )
+@if_version_option
 @audience_options
 @strict_options
 @change_options
@@ -202,6 +219,7 @@ async def apply(
     dry_run: bool,
     prune: bool,
     release: str | None,
+    if_version: int | None,
     names: tuple[str, ...],
     zones: tuple[str, ...],
     audience_labels: dict[str, str],
@@ -222,12 +240,15 @@ async def apply(
     should enforce a rule, and none does. `--accept not-enforced` allows that.
     """
     local = read_documents(paths)
+    check_one_document(if_version, local)
     audience = audience_of(names, zones, audience_labels, percent)
     if audience is not None and release is not None:
         raise click.UsageError("a release goes to all clients: leave out --as-release for a trial")
     async with connected(target) as registry:
         store = RuleStore(registry, target.group_name, accept=accept)
         changes, stored = await _plan(store, local, prune=prune)
+        if if_version is not None:
+            _check_version(next(iter(local)), stored, if_version)
         if audience is not None and (new := [c for c in changes if c.action != "change"]):
             raise click.UsageError(
                 "a trial can only change a document that exists, so it cannot"

@@ -11,7 +11,9 @@ from ssgovern.capabilities.configuration.commands.warnings import accept_option
 from ssgovern.capabilities.rules.commands.results import (
     RuleChange,
     change_options,
+    check_one_document,
     finish,
+    if_version_option,
     print_change,
 )
 from ssgovern.capabilities.rules.enforcement.followers import (
@@ -32,17 +34,20 @@ from ssgovern.sdk.rules.language.parsing import read_canonical
 
 @click.command()
 @click.argument("documents", metavar="DOCUMENT...", nargs=-1, required=True)
+@if_version_option
 @accept_option
 @change_options
 @client_command
 async def delete(
     target: Target,
     documents: tuple[str, ...],
+    if_version: int | None,
     accept: tuple[str, ...],
     comment: str,
     wait_s: float | None,
 ) -> int:
     """Delete documents, such as orders.route or lane.gray. `restore` brings one back."""
+    check_one_document(if_version, documents)
     changes = [RuleChange(DocumentName.from_title(each), "delete") for each in documents]
     async with connected(target) as registry:
         store = RuleStore(registry, target.group_name, accept=accept)
@@ -50,7 +55,7 @@ async def delete(
             async with naming_group(target, registry, change.name.service):
                 await store.get(change.name)
         for change in changes:
-            change.version = await store.delete(change.name, comment=comment)
+            change.version = await store.delete(change.name, comment=comment, if_version=if_version)
             print_change(target, store, change)
         made = {each.name: (each.version and each.version.version) or None for each in changes}
         return await finish(target, store, changes, wait_s, [], warnings=await store.review(made))
@@ -60,6 +65,7 @@ async def delete(
 @click.argument("document")
 @click.argument("version", type=click.IntRange(min=1))
 @click.option("--revive-keys", is_flag=True, help=f"The same as --accept {KEY_REVIVED}.")
+@if_version_option
 @accept_option
 @change_options
 @client_command
@@ -68,6 +74,7 @@ async def restore(
     document: str,
     version: int,
     revive_keys: bool,
+    if_version: int | None,
     accept: tuple[str, ...],
     comment: str,
     wait_s: float | None,
@@ -77,7 +84,9 @@ async def restore(
     async with connected(target) as registry, naming_group(target, registry, change.name.service):
         accepted = (*accept, KEY_REVIVED) if revive_keys else accept
         store = RuleStore(registry, target.group_name, accept=accepted)
-        change.version = await store.restore(change.name, version, comment=comment)
+        change.version = await store.restore(
+            change.name, version, comment=comment, if_version=if_version
+        )
         print_change(target, store, change)
         restored = read_canonical((await store.get(change.name, version)).compiled).document
         number = change.version.version

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Sized
 from dataclasses import dataclass, field
 
 import click
@@ -42,6 +42,19 @@ from ssgovern.sdk.rules.language.model import RuleDocument
 
 LISTED_MAX = 20
 """Of more routine lines than this, the rest are only counted."""
+
+
+if_version_option = click.option(
+    "--if-version",
+    type=click.IntRange(min=0),
+    help="Only if this is the document's newest version; 0: only if it does not exist.",
+)
+
+
+def check_one_document(if_version: int | None, documents: Sized) -> None:
+    """Raise UsageError if one version number is meant for several documents."""
+    if if_version is not None and len(documents) != 1:
+        raise click.UsageError(f"--if-version needs exactly one document, not {len(documents)}")
 
 
 def change_options[**P, T](function: Callable[P, T]) -> Callable[P, T]:
