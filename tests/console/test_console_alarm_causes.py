@@ -15,7 +15,7 @@ from support.alarm_receivers import receiving
 from support.ports import free_port
 from support.telemetry import calls, now_ms, post_report, report
 from support.waiting import wait_until
-from test_console_log_in import ADMIN, Guarded, enter
+from test_console_log_in import ADMIN, READER, Guarded, enter
 
 RULES = """kind: alarm
 service: billing
@@ -128,3 +128,8 @@ def test_the_first_screen_names_what_broke_and_what_to_undo(
         page.goto(of_edge()[0]["url"])
         for text in ("billing", "KeyError <b>price"):
             expect(page.locator("#tm-exception")).to_contain_text(text, timeout=WAIT_MS)
+
+        enter(page, "rita", READER)
+        page.goto(event["url"])
+        expect(page.locator("#tm-exception")).to_contain_text("telemetry-read", timeout=WAIT_MS)
+        expect(page.locator("#tm-exception")).not_to_contain_text("KeyError")

@@ -133,12 +133,22 @@ def test_a_nacos_export_lands_where_nacos_clients_read(site: Guarded) -> None:
     assert listed(page(site, "ns=dev")) == ("dev/DEFAULT_GROUP/c", "dev/G/b", "dev/default/a")
 
 
-def importing(files: dict[str, str]) -> dict[str, str]:
+def importing(files: dict[str, str | bytes]) -> dict[str, str]:
     file = io.BytesIO()
     with zipfile.ZipFile(file, "w") as archive:
         for path, content in files.items():
             archive.writestr(path, content)
     return {"file": b64encode(file.getvalue()).decode(), "ns": "dev"}
+
+
+@pytest.mark.parametrize(("encoding", "is_a_guess"), [("gbk", True), ("utf-16", False)])
+def test_an_import_says_how_to_choose_another_encoding(
+    site: Guarded, encoding: str, is_a_guess: bool
+) -> None:
+    form = importing({"G/a.yaml": "note: 订单服务的配置文件\n".encode(encoding)})
+    page = send(site, "/review/config/import", form).text
+    assert f"converted from {encoding.upper()}" in page
+    assert ("--encoding" in page) == is_a_guess
 
 
 def test_the_namespace_public_is_pointed_out(site: Guarded) -> None:

@@ -8,6 +8,7 @@ from urllib.parse import unquote, urlencode, urlsplit
 from ssgovern.capabilities.configuration.comments import GeneratedComment
 from ssgovern.capabilities.configuration.console.editor_texts import SCRIPT_TEXTS
 from ssgovern.capabilities.configuration.console.effects import audience_size, detail_changes
+from ssgovern.capabilities.configuration.content.saved_files import is_legacy
 from ssgovern.capabilities.configuration.guards import APPROVE
 from ssgovern.capabilities.configuration.validating.formats import title_of
 from ssgovern.model import ServiceKey
@@ -33,6 +34,7 @@ def template_globals(renderer: Renderer) -> dict[str, object]:
         "config_key": _config_key,
         "shown_comment": partial(GeneratedComment.translate, language=renderer.language),
         "item_title": title_of,
+        "is_legacy_encoding": is_legacy,
         "needs_approval": _needs_approval,
         "is_editable": is_editable,
         "proposal_of": proposal_from_wire,

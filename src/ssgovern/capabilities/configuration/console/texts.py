@@ -312,6 +312,11 @@ TEXTS = {
         "内容对控制台来说过多：请用 ss-govern config export 导出",
     ),
     "zip_same": Text("All items are already up to date.", "所有配置项均已如此。"),
+    "other_encoding": Text(
+        "If the text is garbled, save the file as UTF-8, or name its encoding in the command"
+        " ss-govern config import:",
+        "如果文本是乱码，请把文件另存为 UTF-8，或者在 ss-govern config import 命令中指定编码：",
+    ),
     "converted_from": Text("converted from {form}", "已从 {form} 转换"),
     "zip_new": Text("new", "新"),
     "zip_publish": Text("Publish all ({n})", "全部发布（{n}）"),

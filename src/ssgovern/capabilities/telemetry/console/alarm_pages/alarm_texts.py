@@ -109,6 +109,10 @@ _TEXTS = {
         "Other changes to this service and those it calls ({n})", "此服务及其下游的其他变更（{n}）"
     ),
     "exception": Text("Most frequent exception", "最常见的异常"),
+    "exception_hidden": Text(
+        "Exceptions come from logs and traces, for which you lack the right telemetry-read.",
+        "异常来自日志和链路，你没有查看它们所需的 telemetry-read 权限。",
+    ),
     "in_logs": Text("logged {n}× around the alarm's start", "告警开始前后记录了 {n} 次"),
     "in_traces": Text("in a sample of the failed traces", "来自失败链路的抽样"),
     "threshold": Text("threshold {bound}", "阈值 {bound}"),

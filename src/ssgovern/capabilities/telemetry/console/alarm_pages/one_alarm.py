@@ -122,6 +122,8 @@ async def _show_causes(
         if fired_ms and may_trace and (thrown := await exceptions_behind(visit, alarm, fired_ms)):
             linked = [(e, visit.address.to(e.page, **e.parameters)) for e in thrown]
             visit.show("exception", "alarm_exception", linked, alarm.service)
+        elif fired_ms and not may_trace:
+            visit.show("exception", "alarm_exception_hidden")
     except SsGovernError as error:
         fault = visit.call.renderer.fault(error)
     # The page's range is that of its charts, not of this evidence.
