@@ -18,7 +18,7 @@ from ssgovern.capabilities.rollouts import limits
 from ssgovern.capabilities.rollouts.judging.callers import CallerWatch
 from ssgovern.capabilities.rollouts.judging.signals import SignalName
 from ssgovern.capabilities.rollouts.judging.tally import Baseline, CallSummary, Record, Tally
-from ssgovern.capabilities.rollouts.steps import ALL, Share, StepField
+from ssgovern.capabilities.rollouts.steps import ALL, StepField
 from ssgovern.capabilities.rollouts.waits import NO_WAIT, Wait, WaitKind
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 
@@ -60,7 +60,8 @@ class RolloutPlan(Record):
     to: Text = Field(default="", description="the new version of the service's instances")
     config: Text = Field(default="", description="instead of `to`: an item with a trial version")
     steps: list[StepField] = Field(
-        default=[Share(5.0), Share(25.0), Share(50.0)],
+        default=[5.0, 25.0, 50.0],
+        validate_default=True,
         max_length=limits.ROLLOUT_STEPS_MAX,
         description="rising percentages, and `confirm` where a person decides; 100 follows",
     )
