@@ -56,8 +56,8 @@ _, _GO_OF_PAGE, _NODE_OF_PAGE = re.findall(
 )
 
 
-def _copying(artifacts: tuple[str, ...]) -> tuple[str, str]:
-    copies = (f"mvn -q -B dependency:copy -Dartifact={e} -DoutputDirectory=." for e in artifacts)
+def _copying(artifacts: tuple[str, ...], goal: str = "dependency:copy") -> tuple[str, str]:
+    copies = (f"mvn -q -B {goal} -Dartifact={e} -DoutputDirectory=." for e in artifacts)
     return "mvn", " && ".join(copies)
 
 
@@ -92,7 +92,8 @@ _COMMANDS = {
     "apache": _copying(_APACHE),
     "micrometer": _copying(_MICROMETER),
     "tomcat": _copying(_TOMCAT),
-    "skywalking-java": _copying((_SKYWALKING_JAVA,)),
+    # Later versions of the plugin need the agent's parent POM, which was never published.
+    "skywalking-java": _copying((_SKYWALKING_JAVA,), "dependency:2.8:copy"),
     "skywalking-node": (
         "npm",
         "npm install --prefix . --no-audit --no-fund --ignore-scripts skywalking-backend-js@0.9.0",

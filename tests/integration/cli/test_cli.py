@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -280,9 +281,11 @@ def test_update_and_deregister_change_what_another_process_registered(
 ) -> None:
     """Operator commands work on any instance, and exit with 1 if it does not exist."""
     registered(start, node, "orders", "-p", "8080", "-m", "a=1")
-    changed = node.json(
-        *("update", "orders", "127.0.0.1:8080", "--disable", "--clear-meta", "-m", "b=2")
-    )["instance"]
+    done = node.run(
+        *("update", "orders", "127.0.0.1:8080", "--disable", "--clear-meta", "-m", "b=2", "--json")
+    )
+    assert re.fullmatch(r"warning: orders .* in traffic\n", done.stderr)
+    changed = json.loads(done.stdout)["instance"]
     assert (changed["enabled"], changed["available"]) == (False, False)
     assert changed["metadata"] == {"b": "2"}
     revision = changed["revision"]

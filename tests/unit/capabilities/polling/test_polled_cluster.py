@@ -181,21 +181,22 @@ def test_programs_outlive_their_node_and_spread_when_it_returns() -> None:
     with_polled_cluster(body, 3)
 
 
-def test_programs_of_one_node_divide_a_limit() -> None:
-    """Their shares are equal, and add up to the whole."""
+@pytest.mark.parametrize("size", [1, 3])
+def test_programs_divide_a_limit(size: int) -> None:
+    """Their shares are equal and add up, also if a balancer sends each request to another node."""
 
     async def body(cluster: PolledCluster) -> None:
         fleet = [await Poller(name, 1, "sold").catch_up() for name in "abcd"]
         held = dict.fromkeys(fleet, 0)
-        for _ in range(4):
+        for turn in range(4):
             for each in fleet:
                 report = {"limit": "0" * 32, "demand": 600_000, "held": held[each]}
                 asked = {"id": each.id, "service": "sold", "side": "caller", "reports": [report]}
-                _, answer = await ask(1, "POST", "following/default/limits", asked)
+                _, answer = await ask(1 + turn % size, "POST", "following/default/limits", asked)
                 held[each] = answer["grants"][0]["share"]
         assert [*held.values()] == [250_000] * 4
 
-    with_polled_cluster(body)
+    with_polled_cluster(body, size)
 
 
 @pytest.mark.parametrize("change", ["instance", "last instance", "rule", "item", "deleted item"])

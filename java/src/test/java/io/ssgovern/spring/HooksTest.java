@@ -24,6 +24,7 @@ import org.junit.jupiter.params.provider.ValueSource;
 import org.springframework.boot.autoconfigure.AutoConfigurations;
 import org.springframework.boot.diagnostics.FailureAnalysis;
 import org.springframework.boot.test.context.runner.ReactiveWebApplicationContextRunner;
+import org.springframework.cloud.client.discovery.DiscoveryClient;
 import org.springframework.cloud.client.loadbalancer.DefaultResponse;
 import org.springframework.cloud.gateway.filter.GatewayFilterChain;
 import org.springframework.cloud.gateway.filter.GlobalFilter;
@@ -153,6 +154,8 @@ class HooksTest {
   void routesWithTheirOwnBalancerAreReported() {
     application.run(
         context -> {
+          // A mere look-up is no call that could bypass the rules.
+          context.getBean(DiscoveryClient.class).getInstances("stock");
           for (String uri : new String[] {"http://fixed", "grayLb://orders"}) {
             route(
                 context,
@@ -161,6 +164,7 @@ class HooksTest {
           }
           Fixture.waitUntil(() -> node.features().contains("beside:GlobalFilter:orders"));
           assertFalse(node.features().contains("beside:GlobalFilter:fixed"));
+          assertFalse(node.features().toString().contains(":stock"));
         });
   }
 
