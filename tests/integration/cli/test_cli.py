@@ -293,7 +293,7 @@ def test_update_and_deregister_change_what_another_process_registered(
     assert conflict.returncode == 1
     assert "check the current revision with `ss-govern get`" in conflict.stderr
     gone = ("deregister", "orders", "127.0.0.1:8080", "--if-revision", str(revision))
-    assert node.json(*gone)["removed"] is True
+    assert json.loads(node.run(*gone, "--json").stdout)["removed"] is True
     assert node.run("deregister", "orders", "127.0.0.1:8080").returncode == 1
     missing = node.run("update", "orders", "127.0.0.1:8080", "--enable")
     assert missing.returncode == 1
