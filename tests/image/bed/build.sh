@@ -55,7 +55,7 @@ cart() {
     cart/image/java/bin/java -Xshare:dump
 }
 
-# Debian with its Python stands in for python:3.13-slim.
+# Debian with conda-forge's Python stands in for python:3.15-slim.
 debian() {
     rm -rf apt base && mkdir -p apt/lists/partial
     local apt=(apt-get -qq -o "Dir::State::lists=$CACHE/apt/lists" -o "Dir::Cache=$CACHE/apt")
@@ -64,14 +64,16 @@ debian() {
     unshare --mount apt/usr/bin/mmdebstrap --variant=apt --dpkgopt=force-unsafe-io \
         --aptopt='Acquire::Languages "none"' \
         --keyring="$CACHE/apt/usr/share/keyrings/debian-archive-keyring.gpg" \
-        --include=ca-certificates,netbase,passwd,tzdata,python3,python3-venv,libpython3-dev trixie base
+        --include=ca-certificates,netbase,passwd,tzdata trixie base
     sed -i 's/\[signed-by=[^]]*\]//' base/etc/apt/sources.list
     printf 'path-exclude=/usr/share/%s/*\n' doc locale > base/etc/dpkg/dpkg.cfg.d/slim
     printf '#!/bin/sh\nexit 101\n' | install /dev/stdin base/usr/sbin/policy-rc.d
-    chroot base python3 -m venv /usr/local
+    HOME=$CACHE/mamba micromamba create -q -y -r "$CACHE/mamba" -p "$CACHE/base/opt/python" \
+        --relocate-prefix /opt/python --override-channels -c conda-forge python=3.15
+    chroot base /opt/python/bin/python -m venv /usr/local
     # The package index may have a private CA.
     cp "${PIP_CERT:-base/etc/ssl/certs/ca-certificates.crt}" base/etc/ssl/build-ca.crt
-    rm -rf apt
+    rm -rf apt mamba
 }
 
 # The root of each host.

@@ -7,6 +7,7 @@ where an operator would look.
 from __future__ import annotations
 
 import asyncio
+import re
 import shutil
 import signal
 from collections.abc import Callable, Iterator
@@ -24,6 +25,7 @@ from ssgovern.model import session_id_of
 from ssgovern.sdk.client.values import ClusterStatus
 from ssgovern.transport import handshake
 from ssgovern.transport.channel import Channel, open_channel
+from ssgovern.version import TOO_OLD
 from ssgovern.wire.codec import decode, encode
 from ssgovern.wire.frames import (
     HEADER,
@@ -386,7 +388,7 @@ def test_a_newer_version(home: Home) -> None:
 
 
 def test_a_wrong_proof(home: Home) -> None:
-    """A failed handshake, current or first-version, reveals nothing that helps guess the secret."""
+    """A failed handshake, also one of an old node, reveals nothing that helps guess the secret."""
 
     async def program() -> None:
         await home.goes_on()
@@ -405,7 +407,7 @@ def test_a_wrong_proof(home: Home) -> None:
         await until_said(home.cluster.nodes[1], "is refused", "another cluster secret")
         channel = await opened(home.cluster.nodes[1].address)
         request.proves_first = False
-        with pytest.raises(SsGovernError, match="runs an older version"):
+        with pytest.raises(SsGovernError, match=re.escape(TOO_OLD)):
             await ask(channel, MessageType.PEER_HELLO, encode(request))
         channel.abort()
         await home.goes_on()
@@ -427,7 +429,7 @@ def test_a_peer_that_stops_reading(home: Home) -> None:
             await ask(channel, MessageType.PEER_HELLO, encode(request)),
         )
         channel.use_checksums()
-        proof = handshake.dialler_proof(me, handshake.challenge_of(request, response), None)
+        proof = handshake.dialler_proof(me, handshake.challenge_of(request, response))
         await ask(channel, MessageType.PEER_PROOF, encode(proof))
         assert channel.transport is not None
         channel.transport.pause_reading()

@@ -117,7 +117,8 @@ class Site:
             address = f"/review{path.removesuffix('/publish')}"
             page = await self.api.post(address, data=form, headers=headers)
             [form["seen"]] = re.findall(r'name="seen" value="(\w+)"', page.text)
-        got = await self.api.post(f"/do{path}?accept=last-instance", data=form, headers=headers)
+        accepting = f"{'&' if '?' in path else '?'}accept=last-instance"
+        got = await self.api.post(f"/do{path}{accepting}", data=form, headers=headers)
         assert got.is_success, got.text
         told = got.json()["told"]
         is_confirmed = path.startswith("/services/") and not any(e in told for e in _DOUBTS)

@@ -8,7 +8,6 @@
 #include "objects.h"
 
 #define DECLINED Py_NewRef(Py_NotImplemented)
-// Not Py_RETURN_NONE, which in the headers of Python 3.12 and later is wrong for Python 3.11.
 #define NONE Py_NewRef(Py_None)
 
 // The items of a LogEntry.
