@@ -84,9 +84,10 @@ def built_at() -> str:
 
 def build_compiled_wheel(source: Path, architecture: str, dist: Path) -> Path | None:
     """Build the Linux wheel of an architecture; return None if there is no compiler for it."""
-    compiler = f"{architecture}-linux-gnu-gcc"
+    is_native = sysconfig.get_platform() == f"linux-{architecture}"
+    compiler = "gcc" if is_native else f"{architecture}-linux-gnu-gcc"
     if shutil.which(compiler) is None:
-        package = f"gcc-{architecture.replace('_', '-')}-linux-gnu"
+        package = "gcc" if is_native else f"gcc-{architecture.replace('_', '-')}-linux-gnu"
         print(f"no wheel for {architecture}: {compiler} is missing (Debian: {package})")
         return None
     tag = f"manylinux_2_{GLIBC_MINOR}_{architecture}"
