@@ -258,6 +258,19 @@ def test_abort_loses_the_connection_at_both_ends(run: Run, papers: Papers) -> No
     assert run(body) == (None, ["made", "pause", "lost"], True)
 
 
+def test_a_lost_connection_may_be_closed(run: Run, papers: Papers) -> None:
+    """Regression: with uvloop, `close` raised because it wrote its alert to a closed socket."""
+
+    async def body() -> Any:
+        async with connected(papers) as (client, _):
+            client.transport._raw.abort()
+            await asyncio.shield(client.lost)
+            client.transport.close()
+            return client.seen
+
+    assert run(body) == ["made", "lost"]
+
+
 def test_a_failing_protocol_loses_its_connection(run: Run, papers: Papers) -> None:
     """An exception in `data_received` is reported and closes the connection with that error."""
 

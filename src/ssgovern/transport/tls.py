@@ -369,7 +369,7 @@ class TlsStream(asyncio.Transport, asyncio.Protocol):
         was_open = self._stage is _Stage.OPEN
         self._stage = _Stage.CLOSING
         self._stop_timer()
-        if was_open:
+        if was_open and not raw.is_closing():
             # `unwrap` sends our close_notify alert, and then raises because the peer's alert has
             # not arrived yet. Ignore that error instead of waiting for the peer.
             with contextlib.suppress(ssl.SSLError):

@@ -256,8 +256,10 @@ def test_another_node_goes_on_when_the_driver_is_killed_in_every_state(shop: Sho
             shop.run("rollout", "abort", idle["reverting"])
             shop.run("rollout", "promote", idle["retiring"], "--all")
             until(lambda: shop.rollout("driven").get("percent"))
-            shop.run("rollout", "hold", "driven")
             (shop.folder / "driven.v2").write_text("fails")
+            # An earlier hold would turn the withdrawal into a rollback.
+            shop.reach("driven", "withdrawn")
+            shop.run("rollout", "hold", "driven")
             for state, service in services.items():
                 shop.reach(service, state)
             until(lambda: not all(each["enabled"] for each in shop.instances("driven")))
