@@ -95,8 +95,9 @@ def test_one_connection_carries_everything_and_may_be_cut(spring):
         assert "changes" in balancer.of("all")[-1].request["poll"]
         for _ in range(3):
             streams = len(balancer.of("stream"))
-            for end in balancer.connections[balancer.of("stream")[-1].connection]:
-                end.shutdown(socket.SHUT_RDWR)
+            # The balancer then closes the node's end too.
+            client, _ = balancer.connections[balancer.of("stream")[-1].connection]
+            client.shutdown(socket.SHUT_RDWR)
             wait_until(lambda streams=streams: len(balancer.of("stream")) > streams)
             assert "1 program has it" in publish(spring, f"title {streams}")
             wanted = balancer.pings + 6
@@ -114,11 +115,12 @@ def test_the_failure_of_its_node_removes_no_application(spring, tmp_path, fault)
         program = cart(spring, balancer.address, _IMPORT)
         until_streaming(program)
         balancer.targets = [ports[2]]
-        cluster.nodes[1].process.send_signal(fault)
+        cluster.nodes[1].send(fault)
         wait_until(lambda: balancer.of("all")[-1].target == ports[2], program.said, START_S)
         wanted = balancer.pings + 10
         wait_until(lambda: balancer.pings >= wanted, program.said, START_S)
-        cluster.nodes[1].process.send_signal(signal.SIGCONT)
+        if fault == signal.SIGSTOP:
+            cluster.nodes[1].send(signal.SIGCONT)
         publish(spring, "trolley", "")
         wait_until(lambda: title_of(program) == "trolley", program.said, START_S)
         wait_until(lambda: balancer.pings >= wanted + 10, program.said, START_S)

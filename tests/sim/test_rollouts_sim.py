@@ -499,7 +499,9 @@ def test_a_step_without_calls_tells_the_receivers_once(monkeypatch: pytest.Monke
         story.begin()
         story.caller.kill()
         story.reach("judging")
-        story.until(lambda: story.seen and story.seen.report.told_steps)
+        story.until(lambda: story.stalls)
+        # The driver stores that it has told them only afterwards.
+        story.wait(2.0)
         story.strike_driver_in("judging", "kill")
         story.wait(30.0)
         assert story.stalls == ["rollout 1 to v2 cannot be judged at 50%"]
