@@ -24,10 +24,9 @@ _CALLS = {
     "doubtful": Calls(8, 1, {20.0: 8}),
     "slow": Calls(200, 0, {300.0: 200}),
     "none": Calls(),
-    "unsigned": _WELL._replace(signs=None),
 }
 _MOODS: dict[str, tuple[Any, ...]] = {
-    "new": ("well", "failing", "doubtful", "slow", "none", "unsigned"),
+    "new": ("well", "failing", "doubtful", "slow", "none"),
     "old": ("well", "failing", "none"),
     "harms": ("", "both", "caller"),
     "down": ("", "v1", "v1", "v2"),
@@ -39,7 +38,17 @@ _MOODS: dict[str, tuple[Any, ...]] = {
     "is_followed": (True, False),
 }
 """The first value of each is the usual one."""
-_COMMANDS = ("approve", "approve", "promote", "promote", "promote", "hold", "promote-all", "abort")
+_COMMANDS = (
+    "approve",
+    "approve",
+    "promote",
+    "promote",
+    "promote",
+    "resume",
+    "hold",
+    "promote-all",
+    "abort",
+)
 
 
 class Walk:

@@ -198,7 +198,7 @@ def test_thirty_rollouts_share_one_query_in_each_interval(stores: Stores) -> Non
 
 
 def test_two_queries_give_the_baselines_of_200_callers(stores: Stores) -> None:
-    """A callee and an ignored caller are left out, and so are all if a collector is too old."""
+    """A callee and an ignored caller are left out."""
     asked, names = [], [f"caller-{n}" for n in range(201)]
 
     async def ask(query: Any) -> Any:
