@@ -76,9 +76,10 @@ class _Starter:
             stack.callback(nodes.close_stream)
             await application.import_items(nodes, application.id)
             self._poll_again()
-            self._tasks.create_task(self._reporter.run())
             # Without a disk cache, it registers only once a node has answered its poll.
             await application.has_own_rules.wait()
+            # A JVM creates its reporter well after it has opened the stream.
+            self._tasks.create_task(self._reporter.run())
             application.add_own_address()
             self._poll_again()
             await application.register(nodes)

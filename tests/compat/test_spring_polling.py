@@ -180,7 +180,8 @@ def test_a_full_node_holds_back_only_a_start_without_a_cache(
         wait_until(lambda: "limits.polling_programs_max" in program.said(), program.said, START_S)
         wait_until(lambda: "registers once" in program.said(), program.said, START_S)
         until_more(balancer, "all", 2)
-        assert {each.status for each in balancer.exchanges[:-1]} == {503}
+        assert {each.status for each in balancer.of("all")[:-1]} == {503}
+        assert not [each for each in balancer.exchanges if each.method == "PUT"]
         assert not spring.instances("cart")
     program.registered()
     assert get(program.port, "/template/stock")[0] == 200
