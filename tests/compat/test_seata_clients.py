@@ -33,7 +33,7 @@ REGISTRIES = {"nacos": 8848, "eureka": 8761, "consul": 8500}
 """The ports of the first node; the others follow."""
 JAVA = (
     "exec java -Xmx200m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xverify:none "
-    "-Dfile.encoding=UTF-8 --add-opens java.base/java.lang=ALL-UNNAMED"
+    "-Dstdout.encoding=UTF-8 --add-opens java.base/java.lang=ALL-UNNAMED"
 )
 ACCOUNTS, BALANCE = 20, 1_000
 SCENES = {

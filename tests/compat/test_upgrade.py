@@ -324,12 +324,14 @@ class Shop:
                 for n, each in enumerate(paths)
             ]
             document = {"kind": "switch", "service": "stock", "rules": rules}
-            self.system.run("rules apply - --accept switch-off", json.dumps(document))
+            self.system.run("rules apply -", json.dumps(document))
 
         switch("/", f"/{word}")
         asyncio.run(self.publish(word))
         until_answered(f"/{word}", "closed")
         until_answered("/cart", f"{word}-v1 closed")
+        # New nodes refuse a file that ends a switch, and the old command cannot accept that.
+        self.system.run("switch stock s1 off")
         switch("/none")
         until_answered("/cart", f"{word}-v1 {word}")
 
