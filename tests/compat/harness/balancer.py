@@ -23,11 +23,12 @@ async def _copy(
 
 
 async def _end_connections() -> None:
-    """End those whose program was killed a moment ago."""
-    left = asyncio.all_tasks() - {asyncio.current_task()}
-    for task in left:
-        task.cancel()
-    await asyncio.gather(*left, return_exceptions=True)
+    """End all connections, also one that was being accepted and gets its task only now."""
+    await asyncio.sleep(0.1)
+    while left := asyncio.all_tasks() - {asyncio.current_task()}:
+        for task in left:
+            task.cancel()
+        await asyncio.gather(*left, return_exceptions=True)
 
 
 @contextmanager
