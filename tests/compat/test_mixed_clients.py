@@ -129,7 +129,7 @@ def test_each_step_holds_for_feign_and_dubbo_and_a_stop_loses_no_call(company: C
     company.until("traffic 10% to v3")
     company.check("v3", 0.1, _FOLLOWING)
     company.run("rollout abort stock")
-    company.until("v3 will get no calls")
+    company.until("v3, v1 will get no calls")
     company.check("v3", 0, company.all)
 
     company.until("the instances of v3 can be stopped")

@@ -436,7 +436,7 @@ async def a_relayed_pattern_shows_only_what_the_client_may_read(cluster: PolledC
     )
 
 
-_SEEDS = {clients_follow_at_the_holders_while_no_majority_runs: 3}
+_SEEDS = {clients_follow_at_the_holders_while_no_majority_runs: 8}
 """At some seeds the kills also interrupt the relay's feed, which hides the planted bug."""
 
 
