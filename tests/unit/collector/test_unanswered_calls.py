@@ -67,6 +67,8 @@ def _recorded(sender: str) -> dict[str, bytes]:
     return requests
 
 
+# Protobuf's JSON parser reads the recordings' standard Base64 with Python's URL-safe decoder.
+@pytest.mark.filterwarnings("ignore:invalid character:FutureWarning:google.protobuf.json_format")
 @pytest.mark.parametrize("sender", _EXPECTED)
 def test_recorded_spans(sender: str) -> None:
     """A caller that resets its connection counts like one that closes it."""
