@@ -10,7 +10,7 @@ Invariant: no route of a guarded entry leads to an instance. `direct.py` has tho
 from __future__ import annotations
 
 import re
-from base64 import b64encode
+from base64 import urlsafe_b64encode
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
@@ -150,8 +150,8 @@ def compile_gateway(
         {
             "name": name,
             "tls_certificate": {
-                "certificate_chain": {"inline_bytes": b64encode(each.chain).decode()},
-                "private_key": {"inline_bytes": b64encode(each.key).decode()},
+                "certificate_chain": {"inline_bytes": urlsafe_b64encode(each.chain).decode()},
+                "private_key": {"inline_bytes": urlsafe_b64encode(each.key).decode()},
             },
         }
         for name, each in certificates.items()
