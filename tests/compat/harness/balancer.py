@@ -22,13 +22,17 @@ async def _copy(
     target.close()
 
 
-async def _end_connections() -> None:
-    """End all connections, also one that was being accepted and gets its task only now."""
-    await asyncio.sleep(0.1)
-    while left := asyncio.all_tasks() - {asyncio.current_task()}:
-        for task in left:
-            task.cancel()
-        await asyncio.gather(*left, return_exceptions=True)
+async def _serve(server: asyncio.Server, stop: asyncio.Event) -> None:
+    """Close the server at `stop`, and end its connections.
+
+    This must run in the thread that has created their tasks, or `all_tasks` misses them.
+    """
+    await stop.wait()
+    server.close()
+    left = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in left:
+        task.cancel()
+    await asyncio.gather(*left, return_exceptions=True)
 
 
 @contextmanager
@@ -61,12 +65,10 @@ def balancing(port: int, targets: Iterable[int]) -> Iterator[threading.Event]:
     with asyncio.Runner() as runner:
         loop, stop = runner.get_loop(), asyncio.Event()
         server = runner.run(asyncio.start_server(forward, "127.0.0.1", port))
-        thread = threading.Thread(target=loop.run_until_complete, args=(stop.wait(),))
+        thread = threading.Thread(target=loop.run_until_complete, args=(_serve(server, stop),))
         thread.start()
         try:
             yield paused
         finally:
             loop.call_soon_threadsafe(stop.set)
             thread.join()
-            server.close()
-            runner.run(_end_connections())
