@@ -57,8 +57,8 @@ def send_request(
     return HttpReply(response.status_code, response.headers, content[:bytes_max])
 
 
-def _proxy_for(url: httpx.URL) -> str | None:
+def _proxy_for(url: httpx.URL) -> httpx.Proxy | None:
     proxy = getproxies().get(url.scheme)
     if not proxy or is_loopback(url.host) or proxy_bypass(url.netloc.decode()):
         return None
-    return proxy if "://" in proxy else f"http://{proxy}"
+    return httpx.Proxy(proxy if "://" in proxy else f"http://{proxy}")
