@@ -233,9 +233,15 @@ async def serving(installation: Installation) -> AsyncIterator[Installation]:
 
 @asynccontextmanager
 async def our_nodes(
-    place: Place, count: int, flags: Sequence[str] = (), processes: int = 1, release: str = ""
+    place: Place,
+    count: int,
+    flags: Sequence[str] = (),
+    processes: int = 1,
+    release: str = "",
+    *,
+    has_tls: bool = False,
 ) -> AsyncIterator[Installation]:
-    """Run one node with access control, or a cluster that also has TLS."""
+    """Run nodes with access control. A cluster always has TLS."""
     names = ("listen", "http", "eureka", "consul", "zookeeper", "spring-config")
     ports = [{"nacos": port_pair(), **{e: free_port() for e in names}} for _ in range(count)]
     if processes > 1:
@@ -247,8 +253,8 @@ async def our_nodes(
         papers = security.papers()
         assert papers is not None, "`secured` provides them"
         shared = [f"--access-admin-token-hash={papers.token_hash}"]
-        if count > 1:
-            shared = security.node_flags(clustered=True)
+        if has_tls := has_tls or count > 1:
+            shared = security.node_flags(clustered=count > 1)
         seeds = [f"{HOST}:{each['listen']}" for each in ports[:_CANDIDATES]]
         candidates = ",".join(f"{number}@{each}" for number, each in enumerate(seeds, 1))
         servers = []
@@ -262,7 +268,7 @@ async def our_nodes(
             if release:
                 argv[:0] = "env", f"PYTHONPATH={installed_release(release)}"
             servers.append(ServerProcess(argv, place.member(number), own))
-        ca = papers.ca if count > 1 else None
+        ca = papers.ca if has_tls else None
         async with serving(
             Installation(place.directory, servers[:_CANDIDATES], papers.token, ca, processes)
         ) as running:

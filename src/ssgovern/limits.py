@@ -905,8 +905,6 @@ groups. This is the default of `limits.followed_max`, the most copies of each ki
 
 At the limit, the least recently used copy is dropped.
 """
-FOREIGN_FOLLOWED_PER_CLIENT_MAX = SUBSCRIPTIONS_PER_SESSION_MAX - 1_000
-"""How many copies one of a node's own clients follows. The node opens another client for more."""
 FOREIGN_FULL_LOG_MS = 60_000
 """Minimum interval between log lines about a node having no room for another local copy."""
 ADMISSION_DELAY_MS_MAX = 100

@@ -14,12 +14,8 @@ from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.registering.registrar import Registrar
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter, LeaseName, Lifetime
-from ssgovern.server.api.foreign.topic_cache import (
-    CachedServices,
-    ServiceCache,
-    ServiceCopy,
-    TopicCache,
-)
+from ssgovern.server.api.foreign.port_topics import CachedServices, PortTopics, ServiceCache
+from ssgovern.server.api.topics.copies import ServiceCopy
 from ssgovern.server.node.config.load import load_config
 from ssgovern.server.node.node import Node
 from ssgovern.wire.pb import model_pb2
@@ -70,7 +66,7 @@ class Fronts:
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(node.run())
             await ready.wait()
-            cache = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms)
+            cache = PortTopics(node.topics, ServiceCopy, runtime.wall_ms)
             registrar = Registrar(node.cluster_client)
             writer = InstanceWriter("test", registrar, cache, node.access, node.audit)
             for name in NAMES:

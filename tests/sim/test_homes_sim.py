@@ -284,7 +284,7 @@ async def nobody_stays_on_a_subscription_that_the_holder_has_ended(cluster: Poll
     fleet = [await at_home(cluster, service)]
 
     async def end() -> None:
-        watches = (await home.copies.relay()).watches
+        watches = (await home.copies.cache.connect()).watches
         [feed] = watches._watches[key_of(service)].feeds()
         watches.on_refused(feed, LimitExceededError("too many subscriptions"))
 
@@ -299,7 +299,7 @@ async def nobody_stays_on_a_subscription_that_the_holder_has_ended(cluster: Poll
 async def a_client_goes_elsewhere_if_its_homes_relay_is_closed(cluster: PolledCluster) -> None:
     service, home = await far_service(cluster), cluster.nodes[HOME].home
     assert home is not None
-    relay = await cluster.in_node(HOME, home.copies.relay())
+    relay = await cluster.in_node(HOME, home.copies.cache.connect())
     await cluster.in_node(HOME, relay.registry.close())
     assert (await at_home(cluster, service)).callees[service].ids == ["h:1"]
 

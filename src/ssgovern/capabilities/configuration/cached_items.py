@@ -30,7 +30,7 @@ from ssgovern.server.api.foreign.derived import (
     ItemsWithReaders,
     ListedItems,
 )
-from ssgovern.server.api.foreign.topic_cache import CachedTopic
+from ssgovern.server.api.foreign.port_topics import CachedTopic
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

@@ -13,10 +13,10 @@ from hashlib import blake2b
 from typing import Any
 
 from ssgovern import limits
-from ssgovern.capabilities.polling.copies import SharedCopies
 from ssgovern.capabilities.polling.items.follower import ItemsFollower
 from ssgovern.capabilities.polling.leases import PolledLease, Renewals
 from ssgovern.capabilities.polling.moves import Moves
+from ssgovern.capabilities.polling.polled_topics import PolledTopics
 from ssgovern.capabilities.polling.report_settings import ReportSettings
 from ssgovern.capabilities.polling.room import Room
 from ssgovern.capabilities.polling.services.follower import ServicesFollower
@@ -37,7 +37,7 @@ _MOVED_S = CONFIRM_S + 0.2
 _MERGE_S, _OVERLOADED_MERGE_S = 0.8, 15.0
 _CALM_AFTER_S = 5.0
 _SWEEP_S = 1.0
-_SWEEPS_FOR_COPIES = 5
+_SWEEPS_FOR_SETTINGS = 5
 
 
 def session_id_of(caller: str, namespace: str, group: str, program_id: str) -> SessionId:
@@ -89,10 +89,7 @@ class Programs:
         self.start = start
         self.node = NodeId(context.config.node.id)
         self.cluster, self.applied = context.cluster, context.applied
-        most = context.config.limits.followed_max
-        self.copies = SharedCopies(
-            self.node, backend.registry, self.applied, self.cluster, start, most
-        )
+        self.copies = PolledTopics(context.topics, backend.registry, self.cluster, start)
         self.renewals = Renewals(backend, context.access, start)
         share = context.config.protection.share
         self.streams = StreamLeases(self.renewals, context.loads.hold, backend.fitness, share)
@@ -106,7 +103,7 @@ class Programs:
         self._hold = context.loads.hold
         self._wakeups = Wakeups()
         self._programs: dict[SessionId, Program] = {}
-        self.applied.relay = self.copies
+        self.applied.relay.append(self.copies)
         self._unfit_since_s: float | None = None
         backend.fitness.listeners[self._on_unfit] = None
         context.access.listeners.append(self._on_rights)
@@ -216,10 +213,9 @@ class Programs:
 
     async def _sweep(self) -> None:
         while True:
-            for _ in range(_SWEEPS_FOR_COPIES):
+            for _ in range(_SWEEPS_FOR_SETTINGS):
                 await asyncio.sleep(_SWEEP_S)
                 self._end_absent(now_s := self._wakeups.loop.time())
-            self.copies.sweep()
             self.reporting.sweep(now_s)
 
     def _end_absent(self, now_s: float) -> None:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Coroutine
 from hashlib import blake2b
 
 from ssgovern.capabilities.polling.bodies import Reporting, ReportTarget
-from ssgovern.capabilities.polling.copies import SharedCopies
+from ssgovern.capabilities.polling.polled_topics import PolledTopics
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.sdk.telemetry import collector_discovery, settings
@@ -30,7 +30,7 @@ class ReportSettings:
     def __init__(
         self,
         backend: Backend,
-        copies: SharedCopies,
+        copies: PolledTopics,
         start: Callable[[Coroutine[None, None, None]], object],
     ) -> None:
         self._backend = backend

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from abc import ABC, abstractmethod
+from abc import abstractmethod
 from collections.abc import Callable, Coroutine, Iterator
 from typing import Any, NamedTuple
 
@@ -13,6 +13,7 @@ from ssgovern.model import LogPosition, ServiceKey
 from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import Change
+from ssgovern.server.api.topics.cache import CacheEntry
 from ssgovern.server.service.min_positions import MinPositions
 
 
@@ -26,10 +27,11 @@ class CopyContext(NamedTuple):
     """A lagging replica may send a new copy that lacks a change which a wait has confirmed."""
 
 
-class SharedCopy(ABC):
+class SharedCopy(CacheEntry):
     """One subscription of the node, for all programs that follow its topic."""
 
     def __init__(self, key: ServiceKey, context: CopyContext) -> None:
+        super().__init__()
         self.key = key
         self.context = context
         self.is_loaded = False
@@ -38,15 +40,13 @@ class SharedCopy(ABC):
         self.is_closed = False
         self.complete_s = -math.inf
         """The copy is known to have every change that was committed before this time."""
-        self.used_s = asyncio.get_running_loop().time()
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.key} loaded={self.is_loaded}>"
 
     @property
-    @abstractmethod
-    def is_followed(self) -> bool:
-        """Whether any program follows the copy."""
+    def must_end(self) -> bool:
+        return self.has_failed
 
     @abstractmethod
     def subscribers_of(self, topic: ServiceKey) -> Iterator[PollingSubscriber]:

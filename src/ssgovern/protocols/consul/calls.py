@@ -21,7 +21,7 @@ from ssgovern.server.api.foreign.http import (
     json_bytes,
     text_response,
 )
-from ssgovern.server.api.foreign.topic_cache import ChangeClock
+from ssgovern.server.api.foreign.port_topics import ChangeClock
 from ssgovern.server.api.http.cancellation import ListenerLeft
 
 TRUE, FALSE = Response(200, b"true", JSON), Response(200, b"false", JSON)

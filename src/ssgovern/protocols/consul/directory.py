@@ -16,7 +16,7 @@ from typing import TypeVar
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.protocols.consul import limits, names
 from ssgovern.protocols.consul.entries import ConsulEntry
-from ssgovern.server.api.foreign.topic_cache import CachedServices, ServiceCache
+from ssgovern.server.api.foreign.port_topics import CachedServices, ServiceCache
 from ssgovern.wire.pb import model_pb2
 
 T = TypeVar("T")
@@ -64,7 +64,7 @@ class NodeDirectory:
     async def current(self) -> CachedServices:
         """Return this node's copy of the services, once it includes the node's own writes.
 
-        Raises the same errors as `TopicCache.group`.
+        Raises the same errors as `PortTopics.group`.
         """
         await self.current_records()
         followed = await self._cache.group(self._namespace, DEFAULT_GROUP)

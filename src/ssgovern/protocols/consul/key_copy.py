@@ -15,7 +15,7 @@ from ssgovern.protocols.consul import limits as consul_limits
 from ssgovern.protocols.consul import names
 from ssgovern.protocols.consul.labels import SESSION
 from ssgovern.server.api.foreign.context import ProtocolContext
-from ssgovern.server.api.foreign.topic_cache import CachedTopic
+from ssgovern.server.api.foreign.port_topics import CachedTopic
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 

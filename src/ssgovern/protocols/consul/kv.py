@@ -42,7 +42,7 @@ from ssgovern.protocols.consul.store import KeyStore, StoredKey, UnknownSessionE
 from ssgovern.protocols.consul.transactions import WRITES, TransactionPlan, read_operations
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import JSON, Response, json_bytes
-from ssgovern.server.api.foreign.topic_cache import ItemCopy
+from ssgovern.server.api.topics.copies import ItemCopy
 from ssgovern.server.service.guards import SOMEWHERE, Guard
 
 

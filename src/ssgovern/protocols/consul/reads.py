@@ -32,7 +32,8 @@ from ssgovern.protocols.consul.entries import PROTOCOL, ConsulEntry, index_of
 from ssgovern.protocols.consul.settings import ConsulSettings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import JSON, Response
-from ssgovern.server.api.foreign.topic_cache import CachedServices, TopicCopy
+from ssgovern.server.api.foreign.port_topics import CachedServices
+from ssgovern.server.api.topics.copies import TopicCopy
 from ssgovern.wire.pb import model_pb2
 
 Render = Callable[[Iterable[ConsulEntry]], bytes]

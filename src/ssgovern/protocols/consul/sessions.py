@@ -36,7 +36,7 @@ from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import JSON, Response, json_bytes
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
-from ssgovern.server.api.foreign.topic_cache import CachedServices
+from ssgovern.server.api.foreign.port_topics import CachedServices
 from ssgovern.server.api.http.endpoints.leases import registrar_of
 from ssgovern.server.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2
@@ -87,7 +87,7 @@ class ConsulSessions:
     async def copy(self) -> CachedServices:
         """Return this node's copy of all sessions, which may be out of date.
 
-        Raises the same errors as `TopicCache.group`.
+        Raises the same errors as `PortTopics.group`.
         """
         followed = await self._context.service_cache.group(self._namespace, GROUP)
         followed.listeners[self._on_change] = None

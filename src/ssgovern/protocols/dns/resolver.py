@@ -31,7 +31,7 @@ from ssgovern.protocols.dns.records import (
 from ssgovern.protocols.dns.settings import DnsSettings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.own_shards import service_names
-from ssgovern.server.api.foreign.topic_cache import CachedServices
+from ssgovern.server.api.foreign.port_topics import CachedServices
 from ssgovern.wire.pb import model_pb2
 
 _SERVED = (messages.A, messages.AAAA, messages.SRV, messages.ANY)

@@ -50,7 +50,7 @@ from ssgovern.server.api.foreign.http import (
 )
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.server.api.foreign.port_clients import ClientFaultKind
-from ssgovern.server.api.foreign.topic_cache import restoring_error
+from ssgovern.server.api.foreign.port_topics import restoring_error
 from ssgovern.server.service.access import denied_under
 from ssgovern.server.service.guards import Actor
 from ssgovern.server.service.node_guards import UPDATE, check_removal

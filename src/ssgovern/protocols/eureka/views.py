@@ -15,7 +15,7 @@ from ssgovern.protocols.eureka.applications import (
 )
 from ssgovern.protocols.eureka.pollers import Pollers
 from ssgovern.server.api.foreign.http import Response
-from ssgovern.server.api.foreign.topic_cache import CachedServices, ServiceCache
+from ssgovern.server.api.foreign.port_topics import CachedServices, ServiceCache
 from ssgovern.wire.pb import model_pb2
 
 _RESPONSE_BYTES_MAX = 64 << 20

@@ -11,7 +11,8 @@ from contextlib import suppress
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern
 from ssgovern.server.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX, DubboInterfaces
-from ssgovern.server.api.foreign.topic_cache import ServiceCache, TopicCopy
+from ssgovern.server.api.foreign.port_topics import ServiceCache
+from ssgovern.server.api.topics.copies import TopicCopy
 from ssgovern.wire.pb import model_pb2
 
 _LOAD_S = 1.0

@@ -20,7 +20,7 @@ from ssgovern.protocols.nacos.names import application_of
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.port_clients import client_id
-from ssgovern.server.api.foreign.topic_cache import ChangeClock
+from ssgovern.server.api.foreign.port_topics import ChangeClock
 from ssgovern.wire.pb import applied_pb2
 
 _NAMED, _UNNAMED, _NO_APP = " (Nacos)", "Nacos client", "unknown"

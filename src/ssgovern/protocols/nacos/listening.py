@@ -15,7 +15,7 @@ from ssgovern.protocols.nacos.followers import ListeningClient
 from ssgovern.protocols.nacos.items import NacosItems
 from ssgovern.protocols.nacos.names import SpelledKey
 from ssgovern.server.api.foreign.callers import Caller
-from ssgovern.server.api.foreign.topic_cache import CacheFullError
+from ssgovern.server.api.topics.cache import CacheFullError
 
 
 async def open_readable(

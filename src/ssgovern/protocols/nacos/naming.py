@@ -31,7 +31,7 @@ from ssgovern.server.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX
 from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
 from ssgovern.server.api.foreign.own_shards import service_names
-from ssgovern.server.api.foreign.topic_cache import TopicCopy
+from ssgovern.server.api.topics.copies import TopicCopy
 from ssgovern.server.service.node_guards import UPDATE
 from ssgovern.wire.pb import model_pb2, native_pb2
 

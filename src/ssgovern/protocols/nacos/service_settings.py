@@ -20,7 +20,8 @@ from ssgovern.protocols.nacos import limits
 from ssgovern.protocols.nacos.fields import Fields
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign.http import json_bytes, parse_json
-from ssgovern.server.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCopy
+from ssgovern.server.api.foreign.port_topics import CachedTopic, ItemCache
+from ssgovern.server.api.topics.copies import TopicCopy
 from ssgovern.wire.pb import configuration_pb2 as pb
 
 _logger = logging.getLogger("ssgovern.nacos")

@@ -24,8 +24,8 @@ from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import Request
 from ssgovern.server.api.foreign.port_clients import PortReader, client_id
-from ssgovern.server.api.foreign.topic_cache import ItemCopy
 from ssgovern.server.api.http.cancellation import ListenerLeft
+from ssgovern.server.api.topics.copies import ItemCopy
 from ssgovern.wire.pb import applied_pb2
 
 _BEHIND_MS_MAX = (1 << 32) - 1

@@ -20,7 +20,7 @@ from ssgovern.protocols.zookeeper.wire import WatchEvent, Znode
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.dubbo_interfaces import DubboInterfaces
-from ssgovern.server.api.foreign.topic_cache import CachedServices
+from ssgovern.server.api.foreign.port_topics import CachedServices
 from ssgovern.wire.pb import model_pb2
 
 

@@ -16,7 +16,7 @@ from ssgovern.protocols.zookeeper.wire import WatchEvent
 from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.derived import DerivedListing
-from ssgovern.server.api.foreign.topic_cache import CachedTopic
+from ssgovern.server.api.foreign.port_topics import CachedTopic
 from ssgovern.server.service.access import Access
 from ssgovern.wire.pb import configuration_pb2 as pb
 

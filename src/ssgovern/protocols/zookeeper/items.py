@@ -39,7 +39,7 @@ from ssgovern.sdk.configuration.audience import AudienceIdentity
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
-from ssgovern.server.api.foreign.topic_cache import CachedTopic
+from ssgovern.server.api.foreign.port_topics import CachedTopic
 from ssgovern.server.service.guards import Guard
 from ssgovern.wire.pb import configuration_pb2 as pb
 

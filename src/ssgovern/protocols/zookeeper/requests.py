@@ -35,7 +35,7 @@ from ssgovern.protocols.zookeeper.wire import (
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
-from ssgovern.server.api.foreign.topic_cache import ItemCopy
+from ssgovern.server.api.topics.copies import ItemCopy
 
 _PERSISTENT, _EPHEMERAL, _CONTAINER = 0, 1, 4
 _LASTING_KINDS = {0: WatchKind.PERSISTENT, 1: WatchKind.RECURSIVE}

@@ -35,8 +35,9 @@ from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.connection_leases import Write, write_all
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import LeaseName, Lifetime
-from ssgovern.server.api.foreign.topic_cache import CachedServices, TopicCopy
+from ssgovern.server.api.foreign.port_topics import CachedServices
 from ssgovern.server.api.http.endpoints.leases import registrar_of
+from ssgovern.server.api.topics.copies import TopicCopy
 from ssgovern.server.service.access import INTERNAL, Principal
 from ssgovern.wire.pb import model_pb2, native_pb2
 

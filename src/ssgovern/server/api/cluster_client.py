@@ -19,7 +19,7 @@ from ssgovern import limits
 from ssgovern.errors import ShuttingDownError, SsGovernError
 from ssgovern.model import NodeId, Reach, ServiceKey, ShardId, check_name
 from ssgovern.sdk.client.connecting.session import ClientSession
-from ssgovern.sdk.client.following.view import DocumentView, PositionView, TopicView, view_of
+from ssgovern.sdk.client.following.view import PositionView, TopicView
 from ssgovern.sdk.client.following.watch import Target
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.operating import all_nodes
@@ -53,10 +53,9 @@ class ClusterClient:
     def __init__(self, connect: Callable[..., Registry]) -> None:
         self._connect = connect
         self._registry: Registry | None = None
-        self._followers: dict[tuple[type[DocumentView], int], Registry] = {}
-        """Extra clients used only for subscriptions, by `DocumentView` class and number."""
+        self._notified: Registry | None = None
+        """A client whose subscriptions keep positions, and no documents."""
         self._relay: Registry | None = None
-        self.relay_view_of: Callable[[ServiceKey], TopicView[Any]] = view_of
         self._opening = asyncio.Lock()
         self._closed = False
         self.drains: Shares[str] = Shares(limits.HTTP_DRAINS_MAX)
@@ -91,7 +90,9 @@ class ClusterClient:
         self._check_open()
         return self._connect(namespace=namespace, client_name=client_name)
 
-    async def relay(self, node: NodeId) -> RelayClient:
+    async def relay(
+        self, node: NodeId, view_of: Callable[[ServiceKey], TopicView[Any]]
+    ) -> RelayClient:
         """Return the client that follows topics for the subscribers of this node, which is `node`.
 
         It reads from this node where it can, and no holder counts it as a subscriber. Raises the
@@ -102,7 +103,7 @@ class ClusterClient:
             if self._relay is None:
                 relay = self._connect()
                 relay._session._nodes.spread.local = node
-                relay._watches.view_of = self.relay_view_of
+                relay._watches.view_of = view_of
                 await relay.open()
                 relay._session.introduce(roles=RELAY_ROLE)
                 self._relay = relay
@@ -127,22 +128,14 @@ class ClusterClient:
 
         Raises the same errors as `registry`.
         """
-        return RemoteChanges(await self.watches(PositionView), target, reach)
-
-    async def watches(self, view: type[DocumentView], number: int = 0) -> Watches:
-        """Return the subscription manager that keeps each topic in an object of the class `view`.
-
-        Each view class and `number` gets its own client, which is opened on first use. Raises the
-        same errors as `registry`.
-        """
         async with self._opening:
             self._check_open()
-            if (view, number) not in self._followers:
+            if self._notified is None:
                 follower = self._connect()
-                follower._watches.view_of = view
+                follower._watches.view_of = PositionView
                 await follower.open()
-                self._followers[view, number] = follower
-            return self._followers[view, number]._watches
+                self._notified = follower
+            return RemoteChanges(self._notified._watches, target, reach)
 
     async def _open(self) -> Registry:
         async with self._opening:
@@ -161,7 +154,7 @@ class ClusterClient:
         """Close all clients. Safe to call if they were never opened."""
         self._closed = True
         async with self._opening, asyncio.TaskGroup() as tasks:
-            for client in (self._registry, *self._followers.values(), self._relay):
+            for client in (self._registry, self._notified, self._relay):
                 if client is not None:
                     tasks.create_task(client.close())
 

@@ -24,6 +24,7 @@ from typing import TYPE_CHECKING, Any
 from ssgovern.errors import ConfigError
 from ssgovern.runtime import Runtime
 from ssgovern.server.api.cluster_client import ClusterClient
+from ssgovern.server.api.topics.cache import TopicCache
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.config.topology import Address
 from ssgovern.server.service.access import Access
@@ -67,6 +68,7 @@ class RunContext[Service, Settings]:
     """The queue of new clients. It runs while another product's port is open, or programs poll."""
     loads: PortLoads
     descriptors: Descriptors
+    topics: TopicCache
     _lifecycle: Lifecycle
 
     def start(self, work: Coroutine[None, None, None], name: str) -> None:

@@ -36,15 +36,17 @@ from ssgovern.model import (
 from ssgovern.model.hosts import parse_address
 from ssgovern.runtime import Disk, Runtime
 from ssgovern.sdk.client.connecting.credentials import ChallengeResponder
+from ssgovern.sdk.client.connecting.links import OwnNode
 from ssgovern.sdk.client.operating.subscribers import NODE_CLIENT_NAME
 from ssgovern.sdk.client.registry import Registry, connect
 from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.foreign.port_loads import PortLoads
-from ssgovern.server.api.home.copies import HomeCopies
 from ssgovern.server.api.home.requests import Home
+from ssgovern.server.api.home.subscriptions import RelayedSubscriptions
 from ssgovern.server.api.native.capabilities import before_forwarding
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.server import NativeServer
+from ssgovern.server.api.topics.cache import TopicCache
 from ssgovern.server.components import NodeComponents
 from ssgovern.server.node.access import cluster as access_cluster
 from ssgovern.server.node.access.audit_log import AuditLog
@@ -266,6 +268,7 @@ class Node:
         self.host: ShardHost
         self.registry: RegistryService
         self.push: PushService
+        self.topics: TopicCache
         self.server: NativeServer
         self._log_driver: LogDriver
         self._session_driver: SessionDriver
@@ -345,6 +348,8 @@ class Node:
             token=ChallengeResponder(nodes.answer),
         )
         client._session.before_call = before_forwarding
+        own = OwnNode(self.membership.identity.node_id, Address(host, port), self.server.attach)
+        client._session._nodes.links.own_node = own
         client._session._nodes.warns_of_waiting = False
         client._session._nodes.spread.uses_home = False
         # It follows for all of the node's clients, which have their own limits.
@@ -532,6 +537,12 @@ class Node:
         )
         self.server.observing.events.cluster = self.cluster_events
         self.push.applied.min_positions.start = self.server.offloader.begin
+        self.topics = TopicCache(
+            self.membership.identity.node_id,
+            self.cluster_client,
+            self.push.applied.min_positions,
+            self._config.limits.followed_max,
+        )
         if cluster is not None:
             self._assemble_home(placement)
         self._assemble_port_loads()
@@ -539,15 +550,10 @@ class Node:
         self._assemble_health()
 
     def _assemble_home(self, placement: ShardPlacement) -> None:
-        copies = self.push.relayed = HomeCopies(
-            self.membership.identity.node_id,
-            self.push,
-            self.cluster_client,
-            placement.keeps,
-            self._push_driver.offer,
+        copies = self.push.relayed = RelayedSubscriptions(
+            self.topics, self.push, placement.keeps, self._push_driver.offer
         )
-        most = self._config.limits.followed_max
-        self.home = self.server.home = Home(copies, self.fitness, self.server.subscribed, most)
+        self.home = self.server.home = Home(copies, self.fitness, self.server.subscribed)
 
     def _assemble_port_loads(self) -> None:
         self.port_loads = PortLoads(
@@ -669,6 +675,7 @@ class Node:
                 group.create_task(self._push_driver.run(self.server), name="push"),
                 group.create_task(self._session_driver.run(self.server), name="sessions"),
                 group.create_task(self.run_access(), name="access"),
+                group.create_task(self.topics.run(), name="topics"),
             ]
             if self.home is not None:
                 tasks.append(group.create_task(self.home.run(), name="home"))
@@ -735,6 +742,7 @@ class Node:
                 self.admission,
                 self.port_loads,
                 self.descriptors,
+                self.topics,
                 lifecycle,
             )
             await lifecycle.begin(run, context)

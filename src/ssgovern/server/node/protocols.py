@@ -15,6 +15,7 @@ from functools import partial
 from ssgovern import limits
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
+from ssgovern.model.hosts import Address
 from ssgovern.model.names import SYSTEM_NAMESPACE
 from ssgovern.model.topics import split_group
 from ssgovern.runtime import Runtime
@@ -22,16 +23,12 @@ from ssgovern.sdk.client.operating.listing import list_services
 from ssgovern.server.api.foreign.callers import Callers
 from ssgovern.server.api.foreign.context import PortTls, ProtocolContext
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter
+from ssgovern.server.api.foreign.port_subscriber import PortSubscriber
+from ssgovern.server.api.foreign.port_topics import ItemCache, PortTopics, ServiceCache
 from ssgovern.server.api.foreign.tickets import Tickets
-from ssgovern.server.api.foreign.topic_cache import (
-    ItemCache,
-    ItemCopy,
-    ServiceCache,
-    ServiceCopy,
-    TopicCache,
-)
 from ssgovern.server.api.http.endpoints.leases import registrar_of
 from ssgovern.server.api.http.port.proxies import ProxySettings
+from ssgovern.server.api.topics.copies import ItemCopy, ServiceCopy
 from ssgovern.server.node.access.ticket_keys import TicketKeys
 from ssgovern.server.node.config.keys import ServerConfig
 from ssgovern.server.node.http import NodeBackend
@@ -59,9 +56,11 @@ async def serving(
     """Yield the context of each protocol, by name, and run what they share during the block."""
     if config.is_clustered:
         await _until_shards_answer(node)
-    most, own = config.limits.followed_max, _PortBackend(node, node.cluster_client, runtime)
-    services = TopicCache(node.cluster_client, ServiceCopy, runtime.wall_ms, most, own)
-    items = TopicCache(node.cluster_client, ItemCopy, runtime.wall_ms, most, own)
+    own = _PortBackend(node, node.cluster_client, runtime)
+    services = PortTopics(node.topics, ServiceCopy, runtime.wall_ms, own)
+    items = PortTopics(node.topics, ItemCopy, runtime.wall_ms, own)
+    address = str(Address(*node.server.address))
+    node.push.applied.relay.append(PortSubscriber(node.topics, services, items, address))
     keys = TicketKeys(node.root, runtime, lambda: node.secrets.accepted)
     await keys.refresh()
     node.admission.queue_delays.append(node.access_commands.passwords.delay_s)
@@ -70,8 +69,6 @@ async def serving(
         def start(work: Coroutine[None, None, None], name: str) -> None:
             running.callback(tasks.create_task(work, name=name).cancel)
 
-        start(services.run(), "service-cache")
-        start(items.run(), "item-cache")
         start(keys.run(), "ticket-keys")
         start(node.admission.run(), "admission")
         contexts = {

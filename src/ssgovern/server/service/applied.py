@@ -36,10 +36,9 @@ from ssgovern.server.service.relayed import (
     RELAY_ROLE,
     UNCONFIRMED,
     Confirmation,
-    NoRelay,
-    Relay,
     RelayedSubscriber,
     RelayedWait,
+    Relays,
 )
 from ssgovern.server.service.relayed_topic import RelayedTopics
 from ssgovern.transport.shares import Shares
@@ -163,7 +162,7 @@ class AppliedPositions:
         """Recently pushed positions of each service, with the time each was queued."""
         self._relays: dict[PushReceiver, None] = {}
         """The connections of nodes' relays, which are no subscribers themselves."""
-        self.relay: Relay = NoRelay()
+        self.relay = Relays()
         self.absences = Absences(lambda session_id: registry.sessions.find(session_id) is not None)
         self.min_positions = MinPositions(self.wake_waits)
         self.wake: Callable[[], None] = _nothing

@@ -34,9 +34,12 @@ UNCONFIRMED = Confirmation(ORIGIN)
 class RelayedSubscriber(Protocol):
     """One program's subscriptions to services, or to configuration items."""
 
-    who: SubscriberIdentity
     lagging_since_s: float | None
     """When the oldest change arrived that the program has not confirmed."""
+
+    @property
+    def who(self) -> SubscriberIdentity:
+        """The program's identity."""
 
     def topics(self) -> Collection[ServiceKey]:
         """Return the services or items that the program follows, without their rules."""
@@ -61,20 +64,20 @@ class Relay(Protocol):
         """
 
 
-class NoRelay:
-    """The relay of a node that no program has polled."""
+class Relays(list[Relay]):
+    """The `Relay` of a whole node: that of its polling programs, and that of its ports."""
 
     def subscribers(self) -> Collection[RelayedSubscriber]:
-        """Return no subscriber."""
-        return ()
+        """Return all subscribers."""
+        return [subscriber for relay in self for subscriber in relay.subscribers()]
 
     def subscribers_of(self, topic: ServiceKey) -> Collection[RelayedSubscriber]:
-        """Return no subscriber."""
-        return ()
+        """Return the subscribers of one topic."""
+        return [subscriber for relay in self for subscriber in relay.subscribers_of(topic)]
 
     def target(self, topic: ServiceKey, position: LogPosition) -> LogPosition | None:
-        """Return the position itself."""
-        return position
+        """Return the position, or None until all copies include it."""
+        return None if any(relay.target(topic, position) is None for relay in self) else position
 
 
 class RelayedWait:

@@ -9,14 +9,14 @@ from support.foreign import ADMIN, GUARDED
 from support.pollers import PolledCluster, Poller, ask, until, with_polled_cluster
 
 import ssgovern
-from ssgovern.capabilities.polling.copies import SharedCopies
+from ssgovern.capabilities.polling.polled_topics import PolledTopics
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.sdk.configuration.limits import CONFIG_INLINE_BYTES_MAX
 
 
-def copies_of(cluster: PolledCluster) -> SharedCopies:
-    found = cluster.nodes[1].push.applied.relay
-    assert isinstance(found, SharedCopies)
+def copies_of(cluster: PolledCluster) -> PolledTopics:
+    [found] = cluster.nodes[1].push.applied.relay
+    assert isinstance(found, PolledTopics)
     return found
 
 

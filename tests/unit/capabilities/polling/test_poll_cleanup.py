@@ -13,13 +13,14 @@ from support.pollers import API, Poller
 from support.ports import free_port
 from support.waiting import until
 
-from ssgovern.capabilities.polling import copies, programs
+from ssgovern.capabilities.polling import polled_topics, programs
 from ssgovern.capabilities.polling.poll import Poll
 from ssgovern.capabilities.polling.shared_copy import SharedCopy
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.configuration.following import ItemFollower
+from ssgovern.server.api.topics import cache
 
 _KINDS = Poll, programs.Program, PollingSubscriber, SharedCopy, RuleFeed, ItemFollower, TopicView
 
@@ -31,7 +32,8 @@ def _objects() -> Counter[type]:
 
 def test_a_program_that_has_left_is_freed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Reference counting alone frees its record, and the copies that only it has followed."""
-    monkeypatch.setattr(copies, "_UNUSED_S", 0.0)
+    monkeypatch.setattr(polled_topics, "_UNUSED_S", 0.0)
+    monkeypatch.setattr(cache, "_SWEEP_S", 0.01)
     monkeypatch.setattr(programs, "_SWEEP_S", 0.01)
     port, program = free_port(), Poller("web", 1, "orders", items=("web.yaml",))
     url = f"http://127.0.0.1:{port}{API}/following/default/all?wait=30s"

@@ -38,7 +38,7 @@ from ssgovern.sdk.client.operating.subscribers import Delivery
 from ssgovern.sdk.configuration import limits as config_limits
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter
 from ssgovern.server.api.foreign.port_loads import PortLoads
-from ssgovern.server.api.foreign.topic_cache import CachedTopic, ListWithheldError
+from ssgovern.server.api.foreign.port_topics import CachedTopic, ListWithheldError
 from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.server.node.config.load import load_config
 from ssgovern.wire.pb.peer_pb2 import PortLoad

@@ -17,7 +17,7 @@ from ssgovern.capabilities.configuration.content.spring_files import spring_docu
 from ssgovern.errors import NotFoundError, UnavailableError
 from ssgovern.protocols.spring_config.precedence import active_profiles
 from ssgovern.sdk.client.operating.access import AccessAdministration
-from ssgovern.server.api.foreign.topic_cache import CachedTopic
+from ssgovern.server.api.foreign.port_topics import CachedTopic
 from ssgovern.server.node.config.load import load_config
 
 PORT = "spring-config"

@@ -45,7 +45,7 @@ async def live(steps: list[str], *names: str, joins: bool = True) -> None:
             await asyncio.sleep(0)
             steps.append(f"{context.name} closes")
 
-    unused: list[Any] = [None] * 15
+    unused: list[Any] = [None] * 16
     async with asyncio.TaskGroup() as group:
         lifecycle = Lifecycle(group)
         for name in names:

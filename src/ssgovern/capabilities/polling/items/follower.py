@@ -11,9 +11,9 @@ from collections.abc import Collection
 from typing import NamedTuple
 
 from ssgovern.capabilities.configuration.items_for import READ, READ_SECRET, ItemsFor
-from ssgovern.capabilities.polling.copies import SharedCopies
 from ssgovern.capabilities.polling.items.bodies import ItemsState, PolledItem
 from ssgovern.capabilities.polling.items.shared_item import SharedItem, item_json, tag_of
+from ssgovern.capabilities.polling.polled_topics import PolledTopics
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber, Wakeups
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model import ServiceKey, valid_key
@@ -62,7 +62,7 @@ class ItemsFollower(PollingSubscriber):
     __slots__ = ("_copies", "_group", "_identity", "_report", "_uses", "is_loaded")
 
     def __init__(
-        self, who: SubscriberIdentity, wakeups: Wakeups, copies: SharedCopies, group: ServiceKey
+        self, who: SubscriberIdentity, wakeups: Wakeups, copies: PolledTopics, group: ServiceKey
     ) -> None:
         """`group` has the namespace of the items, and their default group."""
         super().__init__(who, wakeups)
@@ -152,10 +152,10 @@ class ItemsFollower(PollingSubscriber):
     def _follow(self, asked: Collection[tuple[str, str]], items: ItemsFor) -> None:
         keys = [valid_key(self._group.namespace, *each) for each in asked]
         _check_names(items, keys)
-        for key in keys:
-            self._copies.check_item(key)
         self.close()
-        self._uses = {name: _Use(self._use(key)) for name, key in zip(asked, keys, strict=True)}
+        for name, key in zip(asked, keys, strict=True):
+            self._copies.check_item(key)
+            self._uses[name] = _Use(self._use(key))
         self.is_loaded, self.is_due = False, True
 
     def _use(self, key: ServiceKey) -> SharedItem:

@@ -98,7 +98,7 @@ class SharedItem(SharedCopy):
     # --- SharedCopy ------------------------------------------------------------------------
 
     @property
-    def is_followed(self) -> bool:
+    def is_in_use(self) -> bool:
         return bool(self.users)
 
     def subscribers_of(self, topic: ServiceKey) -> Iterator[PollingSubscriber]:

@@ -7,7 +7,7 @@ import math
 from collections.abc import Callable, Collection, Sequence
 
 from ssgovern import limits
-from ssgovern.capabilities.polling.copies import SharedCopies
+from ssgovern.capabilities.polling.polled_topics import PolledTopics
 from ssgovern.capabilities.polling.services.bodies import SERVICES_MAX, FollowedAsk, ServicesState
 from ssgovern.capabilities.polling.services.rendering import ServiceRendering, Variant
 from ssgovern.capabilities.polling.services.shared_service import (
@@ -136,7 +136,7 @@ class ServicesFollower(PollingSubscriber):
     )
 
     def __init__(
-        self, who: SubscriberIdentity, wakeups: Wakeups, copies: SharedCopies, group: ServiceKey
+        self, who: SubscriberIdentity, wakeups: Wakeups, copies: PolledTopics, group: ServiceKey
     ) -> None:
         """`group` has the namespace and the group of the services."""
         super().__init__(who, wakeups)

@@ -13,7 +13,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import ExitStack
 from dataclasses import dataclass
 from functools import lru_cache
-from typing import Any, Protocol
+from typing import Any, Protocol, cast
 
 from ssgovern.capabilities.configuration.item import CONFIG
 from ssgovern.capabilities.polling.services.rendering import ServiceRendering, Variant
@@ -26,7 +26,6 @@ from ssgovern.sdk.calls.membership import cluster_key
 from ssgovern.sdk.calls.subscriptions.following import RuleFeed
 from ssgovern.sdk.calls.subscriptions.pairing import RulePairing
 from ssgovern.sdk.client.following.documents import ReceivedDocument
-from ssgovern.sdk.client.following.view import TopicView
 from ssgovern.sdk.client.following.watch import Watch
 from ssgovern.sdk.client.values import Change
 from ssgovern.sdk.configuration.audience import AudienceIdentity, is_in
@@ -34,6 +33,7 @@ from ssgovern.sdk.configuration.documents import versions_in
 from ssgovern.sdk.configuration.values import Audience, ConfigVersion
 from ssgovern.sdk.rules.language.items import MARK, NAMESPACE_WIDE
 from ssgovern.sdk.rules.language.model import EVERY_SERVICE, RuleSet
+from ssgovern.server.api.topics.copies import ServiceCopy
 from ssgovern.server.service.relayed import UNCONFIRMED, Confirmation
 
 Trials = frozenset[tuple[str, int]]
@@ -93,8 +93,8 @@ class SharedService(SharedCopy):
         self.users: dict[ServiceUser, None] = {}
         self._feed = RuleFeed(context.relay, key, self._on_rules, is_in_trial=self._is_in_trial)
         self._pairing: RulePairing | None = None
-        self._view: TopicView[Instance] | None = None
-        self._list_watches: list[Watch[Instance]] = []
+        self._view: ServiceCopy | None = None
+        self._list_watches: list[Watch[ReceivedDocument]] = []
         self._rule_watches: list[Watch[ReceivedDocument]] = []
         self._listed: tuple[Instance, ...] = ()
         self._revision: ServiceRevision | None = None
@@ -173,7 +173,7 @@ class SharedService(SharedCopy):
     # --- SharedCopy ------------------------------------------------------------------------
 
     @property
-    def is_followed(self) -> bool:
+    def is_in_use(self) -> bool:
         return bool(self.users)
 
     def subscribers_of(self, topic: ServiceKey) -> Iterator[PollingSubscriber]:
@@ -213,14 +213,15 @@ class SharedService(SharedCopy):
         feed, watches = self._feed, self.context.relay.capability("rules").watches
         try:
             with ExitStack() as opened:
-                watch: Watch[Instance] = watches.open(self.key, self)
+                watch: Watch[ReceivedDocument] = watches.open(self.key, self)
                 opened.callback(watches.release, watch, self)
                 self._list_watches.append(watch)
                 for owner in (self.key.service, EVERY_SERVICE):
                     self._rule_watches.append(watches.open(feed.pattern_of(owner), self))
                     opened.callback(watches.release, self._rule_watches[-1], self)
-                self._view = watch.views[self.key]
-                pairing = self._pairing = RulePairing(watches, self._view, feed, self._on_list)
+                view = self._view = cast("ServiceCopy", watch.views[self.key])
+                pairing = RulePairing(watches, view, feed, self._on_list, view.instances)
+                self._pairing = pairing
                 opened.callback(pairing.close)
                 await feed.start(math.inf)
                 await watch.settled.wait()
@@ -250,7 +251,7 @@ class SharedService(SharedCopy):
         is_urgent = not (self._has_only_grown and any(each.available for each in self._listed))
         self._listed, self._awaits_owners, self._is_outdated = instances, None, True
         # A part of the changes may still be held back, and come with the next call.
-        self._has_only_grown = self._view is not None and instances is self._view.documents
+        self._has_only_grown = self._view is not None and instances is self._view.instances()
         for each in self.users if self.is_loaded else ():
             if not each.own:
                 each.on_change(is_urgent=is_urgent)

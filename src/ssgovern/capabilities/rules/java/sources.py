@@ -21,7 +21,7 @@ from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import RuleDocument
 from ssgovern.sdk.rules.language.parsing import read_canonical
-from ssgovern.server.api.foreign.topic_cache import CachedTopic, ItemCache, TopicCache
+from ssgovern.server.api.foreign.port_topics import CachedTopic, ItemCache, PortTopics
 from ssgovern.wire.codec import instance_from_wire
 from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
@@ -30,7 +30,7 @@ from ssgovern.wire.pb import model_pb2
 class RuleSource[M: Message]:
     """A subscription on which derived items depend."""
 
-    def __init__(self, cache: TopicCache[M], target: Target) -> None:
+    def __init__(self, cache: PortTopics[M], target: Target) -> None:
         self.listeners: dict[Callable[[], None], None] = {}
         """Called after every change, and when the subscription fails."""
         self._cache = cache

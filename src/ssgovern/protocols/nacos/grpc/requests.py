@@ -36,8 +36,9 @@ from ssgovern.protocols.nacos.shared import NacosParts
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.http import json_bytes
-from ssgovern.server.api.foreign.topic_cache import CacheFullError, ListWithheldError
+from ssgovern.server.api.foreign.port_topics import ListWithheldError
 from ssgovern.server.api.http.problems import STATUSES
+from ssgovern.server.api.topics.cache import CacheFullError
 
 log = logging.getLogger("ssgovern.nacos")
 

@@ -31,7 +31,8 @@ from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.dubbo_interfaces import PROVIDERS_PREFIX
 from ssgovern.server.api.foreign.http import json_bytes
 from ssgovern.server.api.foreign.port_clients import PortReader
-from ssgovern.server.api.foreign.topic_cache import CachedServices, ItemCopy, restoring_error
+from ssgovern.server.api.foreign.port_topics import CachedServices, restoring_error
+from ssgovern.server.api.topics.copies import ItemCopy
 from ssgovern.wire.pb import applied_pb2
 
 _logger = logging.getLogger("ssgovern.nacos")

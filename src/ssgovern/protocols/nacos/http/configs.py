@@ -26,7 +26,7 @@ from ssgovern.protocols.nacos.items import (
 from ssgovern.protocols.nacos.listening import changed_items, open_readable
 from ssgovern.protocols.nacos.names import NacosNames, SpelledKey
 from ssgovern.server.api.foreign.http import TEXT, Response, text_response
-from ssgovern.server.api.foreign.topic_cache import ItemCopy
+from ssgovern.server.api.topics.copies import ItemCopy
 
 _WORD, _LINE = "\x02", "\x01"
 _EARLY_MS = 500

@@ -14,6 +14,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from typing import Any
 
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Instance
@@ -37,23 +38,25 @@ class RulePairing:
     def __init__(
         self,
         watches: Watches,
-        view: TopicView[Instance],
+        view: TopicView[Any],
         feed: RuleFeed,
         on_list: Callable[[tuple[Instance, ...]], object],
+        instances: Callable[[], tuple[Instance, ...]] | None = None,
     ) -> None:
         """Pair the instances in `view` with the rules in `feed`.
 
         The callback `feed.on_rules` must set the rules and call `pass_list` without releasing its
-        lock in between.
+        lock in between. `instances` decodes the list of a view that keeps it encoded.
         """
         self.has_passed = Signal()
         """Set once an instance list has taken effect in full, with nothing held back."""
         self._watches = watches
         self._view = view
+        self._instances = instances or (lambda: view.documents)
         self._feed = feed
         self._on_list = on_list
-        self._passed: tuple[Instance, ...] | None = None
-        """The last instance list that took effect in full, with nothing held back."""
+        self._passed: tuple[object, ...] | None = None
+        """The view's last list that took effect in full, with nothing held back."""
         self._in_force: tuple[Instance, ...] = ()
         self._waiting: asyncio.Task[None] | None = None
         self._overdue: asyncio.TimerHandle | None = None
@@ -111,11 +114,11 @@ class RulePairing:
             return
         if self._missing():
             if self._is_overdue and self._in_force:
-                self._in_force = _without_departed(self._in_force, view.documents)
+                self._in_force = _without_departed(self._in_force, self._instances())
                 self._on_list(self._in_force)
         elif self._is_overdue or not self._lacks_instances():
-            self._passed = self._in_force = view.documents
-            self._on_list(view.documents)
+            self._passed, self._in_force = view.documents, self._instances()
+            self._on_list(self._in_force)
             self.has_passed.set()
 
     def _lacks_instances(self) -> bool:

@@ -16,8 +16,9 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
+from collections.abc import Callable
 from contextvars import Context
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from google.protobuf.message import Message
 
@@ -229,6 +230,15 @@ class LinkOwner(Protocol):
         """Handle the map version that a node reported."""
 
 
+class OwnNode(NamedTuple):
+    """The node in whose event loop a client runs."""
+
+    node_id: NodeId
+    address: Address
+    attach: Callable[[Channel], None]
+    """Connects a channel to the node. Raises UnavailableError."""
+
+
 class _PushForwarder:
     """Forwards a connection's pushes to the owner, once the hello has identified the node."""
 
@@ -276,6 +286,8 @@ class NodeLinks:
         self._overloaded: set[Address] = set()
         """The addresses at which the last attempt was turned away by an overloaded node."""
         self.by_node: dict[NodeId, NodeLink] = {}
+        self.own_node: OwnNode | None = None
+        """Set for a client inside a node, which needs no socket to reach that node."""
 
     def __repr__(self) -> str:
         return f"<NodeLinks {list(self.by_node.values())}>"
@@ -432,13 +444,7 @@ class NodeLinks:
         forwarder = _PushForwarder(self._owner)
         self._overloaded.discard(address)
         try:
-            channel = await open_channel(
-                address.host,
-                address.port,
-                forwarder,
-                deadline=asyncio.get_running_loop().time() + DIAL_TIMEOUT_S,
-                tls=self._tls,
-            )
+            channel = await self._dial(address, expected, forwarder)
         except UnavailableError as error:
             self._on_unreachable(expected, address, with_origin(error, self._tls))
             return False
@@ -447,6 +453,18 @@ class NodeLinks:
             return False
         with kept_from_children(channel):
             return await self._run_connection(channel, forwarder, address, expected)
+
+    async def _dial(
+        self, address: Address, expected: NodeLink | None, forwarder: _PushForwarder
+    ) -> Channel:
+        if (own := self.own_node) is not None:
+            node_id = self._owner.node_at(address) if expected is None else expected.node_id
+            if node_id == own.node_id or (not node_id and address == own.address):
+                own.attach(channel := Channel(forwarder))
+                return channel
+        deadline = asyncio.get_running_loop().time() + DIAL_TIMEOUT_S
+        host, port = address.host, address.port
+        return await open_channel(host, port, forwarder, deadline=deadline, tls=self._tls)
 
     async def _run_connection(
         self,

@@ -18,9 +18,9 @@ from ssgovern.server.api.foreign.http import Dialect, ForeignApp
 from ssgovern.server.api.foreign.instance_writer import InstanceWriter
 from ssgovern.server.api.foreign.port_clients import PortClients
 from ssgovern.server.api.foreign.port_loads import PortLoads
+from ssgovern.server.api.foreign.port_topics import ItemCache, ServiceCache
 from ssgovern.server.api.foreign.shared_listener import SharedListener
 from ssgovern.server.api.foreign.tcp import TcpConnection, TcpPort
-from ssgovern.server.api.foreign.topic_cache import ItemCache, ServiceCache
 from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.port.proxies import ProxySettings
 from ssgovern.server.api.http.port.server import Bounds, HttpServer

@@ -14,7 +14,7 @@ from typing import NamedTuple
 from ssgovern.model import ServiceKey
 from ssgovern.model.hosts import folded
 from ssgovern.model.instance import dubbo_ports, is_of_dubbo
-from ssgovern.server.api.foreign.topic_cache import CachedServices
+from ssgovern.server.api.foreign.port_topics import CachedServices
 from ssgovern.wire.pb import model_pb2
 
 PROVIDERS_PREFIX = "providers:"

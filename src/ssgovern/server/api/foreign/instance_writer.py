@@ -24,7 +24,7 @@ from ssgovern.model import ServiceKey, check_instance_id, valid_key
 from ssgovern.model.session import SESSION_SECRET_BYTES
 from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.server.api.foreign.callers import Caller
-from ssgovern.server.api.foreign.topic_cache import ServiceCache
+from ssgovern.server.api.foreign.port_topics import ServiceCache
 from ssgovern.server.service.access import INTERNAL, Access
 from ssgovern.server.service.audit import Audit
 from ssgovern.server.service.events import changes_between

@@ -23,8 +23,9 @@ from ssgovern.errors import (
 from ssgovern.model import ORIGIN, SHARDS, NodeId, Reach, ServiceKey, ShardId, shard_of
 from ssgovern.sdk.client.following.watch import ShardPattern
 from ssgovern.sdk.client.operating.all_nodes import ask_nodes
-from ssgovern.server.api.home.copies import HomeCopies, RelayTarget
+from ssgovern.server.api.home.subscriptions import RelayedSubscriptions, RelayTarget
 from ssgovern.server.api.native.connection import NativeConnection
+from ssgovern.server.api.topics.cache import CacheFullError
 from ssgovern.server.service import validation
 from ssgovern.server.service.fitness import Fitness
 from ssgovern.server.service.min_positions import MinPosition
@@ -45,15 +46,13 @@ class Home:
 
     def __init__(
         self,
-        copies: HomeCopies,
+        copies: RelayedSubscriptions,
         fitness: Fitness,
         subscribed: Callable[[], list[NativeConnection]],
-        followed_max: int,
     ) -> None:
         self.copies = copies
         self._fitness = fitness
         self._subscribed = subscribed
-        self._followed_max = followed_max
         self._service_of: dict[NativeConnection, str] = {}
         """The clients that have chosen this node as the primary of their service."""
         self._clients: Counter[str] = Counter()
@@ -89,8 +88,10 @@ class Home:
             raise ShardMovedError(self._fitness.error().message)
         if self.copies.keeps(_shard_of(target)):
             raise ShardMovedError("this node holds the shard itself: refresh the shard map")
-        if self.copies.get(target) is None and len(self.copies) >= self._followed_max:
-            raise ShardMovedError(f"this node relays {self._followed_max} topics already")
+        try:
+            self.copies.make_room(target)
+        except CacheFullError as error:
+            raise ShardMovedError(error.message) from error
         if service and connection not in self._service_of:
             if self._clients[service] >= limits.HOME_CLIENTS_PER_SERVICE_MAX:
                 raise ShardMovedError(f"this node is home to enough of {service}", crowded="yes")
@@ -206,7 +207,7 @@ class Home:
     ) -> applied_pb2.AwaitAppliedResponse:
         wait_s = min(request.timeout_ms, limits.AWAIT_APPLIED_MS_MAX) / 1000.0
         deadline = asyncio.get_running_loop().time() + wait_s + _ANSWER_S
-        session = (await self.copies.relay()).session
+        session = (await self.copies.cache.connect()).session
         await session.connected(deadline)
         if not session.map.is_live(node):
             raise UnavailableError(f"node {node} is not live")

@@ -56,8 +56,10 @@ from ssgovern.server.service.push import PushService
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.server.service.shard_reads import ShardReads
 from ssgovern.transport.admission import Admission
+from ssgovern.transport.channel import DialRefusedError
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.listening import Listening, listen
+from ssgovern.transport.pipe import connect_pipe
 from ssgovern.transport.tls import TlsListener
 from ssgovern.wire.codec import error_to_wire
 from ssgovern.wire.frames import Kind, MessageType, encode_frame
@@ -208,6 +210,14 @@ class NativeServer:
         self.address = self._server.address
         return self.address
 
+    def attach(self, client: asyncio.Protocol) -> None:
+        """Connect a client of this event loop, without a socket. Raises UnavailableError."""
+        if self.stopping:
+            raise DialRefusedError("this node is stopping")
+        connection = NativeConnection(self)
+        connection.may_park = False
+        connect_pipe(client, connection, self.address)
+
     async def run(self) -> None:
         """Push shard map updates and run commands until cancelled.
 
@@ -340,8 +350,10 @@ class NativeServer:
             raise self._limits.refusal(address, self.now_ms())
         self._connections[connection] = None
         self._limits.open(address)
-        if self._has_real_sockets and self._tls is None and connection.transport is not None:
-            connection.descriptor = connection.transport.get_extra_info("socket").fileno()
+        is_plain = self._has_real_sockets and self._tls is None
+        transport = connection.transport
+        if is_plain and transport is not None and (sock := transport.get_extra_info("socket")):
+            connection.descriptor = sock.fileno()
         if self._unauthenticated and self._descriptors.are_short(connection.transport):
             # Evict the oldest connection without a session, to free a descriptor for another node
             # or an HTTP health check.

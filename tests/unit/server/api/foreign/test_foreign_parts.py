@@ -25,13 +25,10 @@ from ssgovern.runtime.real import RealRuntime
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.foreign.callers import Callers
 from ssgovern.server.api.foreign.http import Router, json_bytes, parse_json, parse_pairs
+from ssgovern.server.api.foreign.port_topics import ChangeClock, PortTopics
 from ssgovern.server.api.foreign.tickets import Tickets
-from ssgovern.server.api.foreign.topic_cache import (
-    ChangeClock,
-    ServiceCopy,
-    TopicCache,
-)
 from ssgovern.server.api.http.port.auth import PasswordVerifier
+from ssgovern.server.api.topics.copies import ServiceCopy
 
 
 @pytest.mark.parametrize(
@@ -169,7 +166,7 @@ def test_the_copy_is_bounded(tmp_path: Path) -> None:
     """At the limit, the least recently read service is dropped, but never one in use."""
 
     async def body(served: Served) -> None:
-        cache = TopicCache(served.node.cluster_client, ServiceCopy, RealRuntime().wall_ms, 2)
+        cache = PortTopics(served.node.topics, ServiceCopy, RealRuntime().wall_ms)
         a, b, c, d = (ServiceKey("default", "default", name) for name in "abcd")
         for key in (a, b, a, c):
             await cache.read(key)
@@ -179,23 +176,22 @@ def test_the_copy_is_bounded(tmp_path: Path) -> None:
         with pytest.raises(OverloadedError):
             await cache.read(d)
 
-    with_protocols(tmp_path, "", body)
+    with_protocols(tmp_path, "", body, {"limits.followed_max": "2"})
 
 
 def test_the_copy_outgrows_one_session(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A node follows more services than one session may, and sees a change of each."""
     monkeypatch.setattr(limits, "SUBSCRIPTIONS_PER_SESSION_MAX", 2)
-    monkeypatch.setattr(limits, "FOREIGN_FOLLOWED_PER_CLIENT_MAX", 2)
 
     async def body(served: Served) -> None:
-        cache = TopicCache(served.node.cluster_client, ServiceCopy, RealRuntime().wall_ms)
+        cache = PortTopics(served.node.topics, ServiceCopy, RealRuntime().wall_ms)
         keys = [ServiceKey("default", "default", name) for name in "abcde"]
         topics = await asyncio.gather(*(cache.for_port(e.service).follow(e) for e in keys))
         for key, topic in zip(keys, topics, strict=True):
             await served.registry.register(key.service, host="127.0.0.2", port=1)
             while topic.copy_of(key).is_empty:
                 await topic.changed()
-        assert len({each.watches for each in topics}) == 3
+        assert served.node.push.subscriptions.count == len(keys)
 
     with_protocols(tmp_path, "", body)
 

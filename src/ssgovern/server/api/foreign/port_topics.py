@@ -1,127 +1,45 @@
-"""A node's copy of the topics that its foreign clients read, wherever their shards are.
+"""How other products' ports read the node's cache of topics, wherever their shards are.
 
-A copy is an ordinary subscription of the node's cluster client. It starts with the first read of a
-topic or group and ends when no client has used it for a while. Callers check access rights.
+A subscription starts with the first read of a topic or group, and ends when no client has used it
+for a while. Callers check access rights.
 
-Invariants: a copy never reverts to an older state; an outage never empties a copy, so reads
-continue in a partition; a read that follows a write through this node includes that write.
+Invariants: reads continue in a partition; a read that follows a write through this node includes
+that write.
 """
 
 from __future__ import annotations
 
 import asyncio
 import copy
-import logging
-import math
 from collections import OrderedDict
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import suppress
-from dataclasses import dataclass, field
-from typing import Any, ClassVar, cast
+from itertools import chain
+from typing import cast
 
 from google.protobuf.message import Message
 
 from ssgovern import limits
-from ssgovern.errors import OverloadedError, UnavailableError
-from ssgovern.model import LogPosition, Pattern, ServiceKey, check_name, valid_key
+from ssgovern.errors import UnavailableError
+from ssgovern.model import Pattern, ServiceKey, check_name, valid_key
 from ssgovern.model.restores import awaits_owners
-from ssgovern.model.topics import topic_of
 from ssgovern.sdk.client.following.documents import ReceivedDocument, read_instances
-from ssgovern.sdk.client.following.view import DocumentView
 from ssgovern.sdk.client.following.watch import Target
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.values import Change
-from ssgovern.server.api.cluster_client import ClusterClient
 from ssgovern.server.api.foreign.own_shards import own_topics
 from ssgovern.server.api.http.backend import Backend
+from ssgovern.server.api.topics.cache import CacheEntry, CacheTable, TopicCache
+from ssgovern.server.api.topics.copies import TopicCopy
 from ssgovern.wire.pb import configuration_pb2, model_pb2
-
-_logger = logging.getLogger("ssgovern.node")
 
 _UNHEALTHY = model_pb2.Instance(unhealthy=True).SerializeToString()
 """An encoded instance without these bytes is healthy, and needs no decoding."""
+_LOADING_S = (limits.FOREIGN_OWN_SHARDS_AFTER_MS + limits.FOREIGN_LOAD_MS) / 1000.0
 
 
 type OnChange[M: Message] = Callable[[ServiceKey, list[M], list[M]], None]
 """Receives a key, its added or changed documents, and its removed ones. Must not raise."""
-
-
-class TopicCopy[M: Message](DocumentView):
-    """This node's up-to-date copy of one topic. Each kind of topic is a subclass.
-
-    The documents are kept encoded, including the fields that only a foreign protocol knows.
-    """
-
-    __slots__ = ("_pushed_revision", "is_settled", "rendered", "revision")
-
-    message: type[M]
-    capability: ClassVar[str]
-    """The capability that owns the topics; empty for services."""
-    plural: ClassVar[str]
-    """The word for the topics in an error message."""
-
-    def __init__(self, key: ServiceKey) -> None:
-        super().__init__(key)
-        self.revision = 0
-        """The shard revision of the last change, which is the same on every node.
-
-        If the topic has been empty for a long time, this revision may be later than its last
-        change.
-        """
-        self.rendered: dict[object, Any] = {}
-        """A cache of encoded responses, cleared on every change. Callers must limit its size."""
-        self.is_settled = False
-        """Whether the list has been fit for clients once; see `TopicCache.withholds`."""
-        self._pushed_revision = 0
-
-    @classmethod
-    def topic(cls, key: ServiceKey) -> ServiceKey:
-        """Return the topic that holds the documents of a key."""
-        return topic_of(cls.capability, key) if cls.capability else key
-
-    @classmethod
-    def decoded(cls, documents: Iterable[ReceivedDocument]) -> list[M]:
-        """Decode documents of this kind."""
-        return [cls.message.FromString(each.encoded) for each in documents]
-
-    def messages(self) -> list[M]:
-        """Decode the documents, in the order of their ids."""
-        return self.decoded(self.documents)
-
-    def find(self, document_id: str) -> M | None:
-        """Decode one document, if it exists."""
-        found = self._by_id.get(document_id)
-        return None if found is None else self.message.FromString(found.encoded)
-
-    def read(self, encoded: Iterable[bytes], service_revision: int) -> Iterable[ReceivedDocument]:
-        """Note the topic's revision from a push, and pair each document with its id."""
-        self._pushed_revision = service_revision
-        return super().read(encoded, service_revision)
-
-    def _moved(
-        self,
-        position: LogPosition,
-        added: list[ReceivedDocument],
-        changed: list[ReceivedDocument],
-        removed: list[ReceivedDocument],
-    ) -> Change[ReceivedDocument] | None:
-        self.revision = max(self.revision, self._pushed_revision or position.revision)
-        self.rendered.clear()
-        return super()._moved(position, added, changed, removed)
-
-
-class ServiceCopy(TopicCopy[model_pb2.Instance]):
-    """The instances of a service."""
-
-    __slots__ = ()
-    message, capability, plural = model_pb2.Instance, "", "services"
-
-
-class ItemCopy(TopicCopy[configuration_pb2.ConfigVersion]):
-    """The pushed versions of a configuration item. They lack long and secret contents."""
-
-    __slots__ = ()
-    message, capability, plural = configuration_pb2.ConfigVersion, "config", "items"
 
 
 class ChangeClock:
@@ -157,7 +75,7 @@ class ChangeClock:
         return True
 
 
-class CachedTopic[M: Message]:
+class CachedTopic[M: Message](CacheEntry):
     """The subscription to one topic or group. It lasts while it has listeners or observers.
 
     A failed subscription (`watch.error`) stays failed: open its target again to get a new one.
@@ -171,8 +89,9 @@ class CachedTopic[M: Message]:
         clock: ChangeClock,
         node: Backend | None,
     ) -> None:
+        super().__init__()
         self._node = node
-        self._opened_s = asyncio.get_running_loop().time()
+        self._opened_s = self.used_s
         self.target = target
         self.changed_at = clock.tick()
         """The `ChangeClock` number of the last change, or of the subscription's start."""
@@ -182,7 +101,6 @@ class CachedTopic[M: Message]:
         """Called after every change, and when the subscription fails. They must not raise."""
         self.on_dropped: list[Callable[[], None]] = []
         """Called when the cache ends or replaces the subscription."""
-        self.used_s = 0.0
         self.readers: dict[str, dict[str, None]] = {}
         """The ports whose clients have read each name; under "", those that were given all."""
         self.writes_shown = 0
@@ -197,7 +115,7 @@ class CachedTopic[M: Message]:
         else:
             followed = kind.topic(target)
         self.watches, self.watch = watches, watches.open(followed, self)
-        # The client of `watches` makes only views of the class `kind`.
+        # The relay's view of such a topic has the class `kind`.
         self._copies = cast("dict[ServiceKey, TopicCopy[M]]", self.watch.views)
 
     def __repr__(self) -> str:
@@ -206,7 +124,15 @@ class CachedTopic[M: Message]:
     @property
     def is_in_use(self) -> bool:
         """Whether a listener, an observer or a waiting request depends on the subscription."""
-        return bool(self.listeners or self.observers)
+        is_loading = not self.watch.is_loaded and (
+            asyncio.get_running_loop().time() - self._opened_s < _LOADING_S
+        )
+        return is_loading or bool(self.listeners or self.observers)
+
+    def close(self) -> None:
+        self.watches.release(self.watch, self)
+        for callback in self.on_dropped:
+            callback()
 
     async def load(self) -> None:
         """Wait for the first complete copy. Raises UnavailableError or the subscription's error."""
@@ -279,53 +205,35 @@ class CachedTopic[M: Message]:
         self.notify()
 
 
-class CacheFullError(OverloadedError):
-    """The node cannot follow another topic, though another node may."""
-
-
 class ListWithheldError(UnavailableError):
     """A list is withheld after a restore. A subscription to it is still in force."""
 
 
-@dataclass(slots=True)
-class _Room:
-    """The counts that limit a cache, which its views for the ports share."""
-
-    by_client: dict[Watches, int] = field(default_factory=dict)
-    """The number of subscriptions of each of the node's own clients."""
-    groups: int = 0
-    is_full: bool = False
-    """Whether all subscriptions were found in use during this turn of the loop."""
-    logged_s: float = -math.inf
-
-    def on_next_turn(self) -> None:
-        self.is_full = False
-
-
-class TopicCache[M: Message]:
-    """The subscriptions to one kind of topic, which all protocols of a node share.
+class PortTopics[M: Message]:
+    """The ports' subscriptions to one kind of topic.
 
     Its keys are plain: those of items lack the prefix of their topics.
     """
 
     def __init__(
         self,
-        cluster_client: ClusterClient,
+        cache: TopicCache,
         kind: type[TopicCopy[M]],
         wall_ms: Callable[[], int],
-        followed_max: int = limits.FOREIGN_FOLLOWED_DEFAULT,
         node: Backend | None = None,
     ) -> None:
         """The shards of `node` supply a first copy if the cluster does not."""
         self._node = node
         self.clock = ChangeClock(wall_ms)
-        self._cluster_client = cluster_client
+        self._cache = cache
         self._kind = kind
         self._loop = asyncio.get_running_loop()
-        self._followed_max = followed_max
-        self._room = _Room()
-        self._topics: OrderedDict[Target, CachedTopic[M]] = OrderedDict()
-        """The subscriptions, with the least recently used first."""
+        unused_s = limits.FOREIGN_UNUSED_MS / 1000.0
+        self._topics: CacheTable[Target, CachedTopic[M]] = cache.add_table(kind.plural, unused_s)
+        self._groups: CacheTable[Target, CachedTopic[M]] = cache.add_table(
+            f"groups of {kind.plural}", unused_s, limits.FOREIGN_GROUPS_MAX, "use fewer groups"
+        )
+        """Groups have room of their own, so that many single topics cannot crowd them out."""
         self._written: OrderedDict[ServiceKey, tuple[int, float]] = OrderedDict()
         """For each key recently written through this node: (revision, deadline).
 
@@ -335,15 +243,15 @@ class TopicCache[M: Message]:
         """One number, in a list so that `for_port` shares it."""
         self._port = ""
 
-    def for_port(self, port: str) -> TopicCache[M]:
-        """Return the same cache, for the reads of one port's clients."""
+    def for_port(self, port: str) -> PortTopics[M]:
+        """Return the same subscriptions, for the reads of one port's clients."""
         view = copy.copy(self)
         view._port = port
         return view
 
     def ports_of(self, key: ServiceKey) -> list[str]:
         """Return the ports whose clients have recently read or follow a topic."""
-        found = self._topics.get(key), self._topics.get(Pattern(key.namespace, key.group, ""))
+        found = self._topics.entries.get(key), self._groups.entries.get(_group_of(key))
         readers = [e.readers.get(name, {}) for e in found if e for name in ("", key.service)]
         return sorted({port for each in readers for port in each} - {""})
 
@@ -353,15 +261,18 @@ class TopicCache[M: Message]:
 
     def render_again(self, key: ServiceKey) -> None:
         """Drop a topic's cached responses and call its listeners, though no document changed."""
-        if (group := self._topics.get(Pattern(key.namespace, key.group, ""))) is not None:
+        if (group := self._groups.entries.get(_group_of(key))) is not None:
             group.copy_of(key).rendered.clear()
-        if (own := self._topics.get(key)) is not None:
+        if (own := self._topics.entries.get(key)) is not None:
             own.copy_of(key).rendered.clear()
             for listener in list(own.listeners):
                 listener(key, [], [])
 
     def __len__(self) -> int:
-        return len(self._topics)
+        return len(self._topics) + len(self._groups)
+
+    def __iter__(self) -> Iterator[CachedTopic[M]]:
+        return chain(self._topics.entries.values(), self._groups.entries.values())
 
     # --- reading ---------------------------------------------------------------------------
 
@@ -375,10 +286,9 @@ class TopicCache[M: Message]:
         Returns None if the copy is not loaded, or does not yet show a recent write through this
         node.
         """
-        found = self._topics.get(key) or self._topics.get(Pattern(key.namespace, key.group, ""))
+        found = self._topics.use(key) or self._groups.use(_group_of(key))
         if found is None or not found.watch.is_loaded or found.watch.error is not None:
             return None
-        self._use(found)
         held = found.copy_of(key)
         if not held.is_empty:
             self.note_reader(found, key.service)
@@ -386,10 +296,9 @@ class TopicCache[M: Message]:
 
     def followed(self, key: ServiceKey) -> CachedTopic[M] | None:
         """Return the result of `follow`, or None if that would have to wait."""
-        found = self._topics.get(key)
+        found = self._topics.use(key)
         if found is None or not found.watch.is_loaded or found.watch.error is not None:
             return None
-        self._use(found)
         self.note_reader(found)
         return None if key in self._written and self._lacks_write(found, key) else found
 
@@ -408,31 +317,18 @@ class TopicCache[M: Message]:
 
         Raises InvalidArgumentError for an invalid name, and CacheFullError.
         """
-        found = self._topics.get(target)
+        table = self._groups if isinstance(target, Pattern) else self._topics
+        relay = self._cache.relay or await self._cache.connect()
+        found = table.use(target)
         if found is None or found.watch.error is not None:
-            found = await self._subscribe(target)
-        self._use(found)
+            _check_target(target)
+            table.make_room(target)
+            if found is not None:
+                table.drop(target)
+            found = CachedTopic(target, self._kind, relay.watches, self.clock, self._node)
+            table.entries[target] = found
         if not isinstance(target, Pattern):
             self.note_reader(found)
-        return found
-
-    async def _subscribe(self, target: Target) -> CachedTopic[M]:
-        by_client, most = self._room.by_client, limits.FOREIGN_FOLLOWED_PER_CLIENT_MAX
-        while (watches := next((each for each, n in by_client.items() if n < most), None)) is None:
-            by_client.setdefault(await self._cluster_client.watches(self._kind, len(by_client)), 0)
-        # Look again, because another request may have subscribed during the wait.
-        found = self._topics.get(target)
-        if found is None:
-            _check_target(target)
-            self._make_room(target)
-        elif found.watch.error is None:
-            return found
-        else:
-            self._drop(found)
-        found = self._topics[target] = CachedTopic(
-            target, self._kind, watches, self.clock, self._node
-        )
-        self._count(found, 1)
         return found
 
     async def ready(self, topic: CachedTopic[M]) -> None:
@@ -506,77 +402,6 @@ class TopicCache[M: Message]:
                         if topic.watch.error is not None:
                             raise topic.watch.error
 
-    # --- eviction --------------------------------------------------------------------------
-
-    def _use(self, topic: CachedTopic[M]) -> None:
-        topic.used_s = self._loop.time()
-        self._topics.move_to_end(topic.target)
-
-    def _make_room(self, target: Target) -> None:
-        # Groups have room of their own, so that many single topics cannot crowd them out.
-        if isinstance(target, Pattern):
-            if self._room.groups < limits.FOREIGN_GROUPS_MAX:
-                return
-            groups = (each for each in self._topics.values() if isinstance(each.target, Pattern))
-            unused = next(filter(_is_unused, groups), None)
-        elif len(self._topics) < self._followed_max:
-            return
-        else:
-            unused = self._maybe_unused()
-        if unused is None:
-            raise self._full(target)
-        self._drop(unused)
-
-    def _maybe_unused(self) -> CachedTopic[M] | None:
-        """Return the least recently used subscription that nothing depends on."""
-        room, topics = self._room, self._topics
-        if room.is_full:
-            # One request can name thousands of items, and each would search the whole cache.
-            return None
-        for _ in range(len(topics)):
-            oldest = next(iter(topics.values()))
-            if _is_unused(oldest):
-                return oldest
-            topics.move_to_end(oldest.target)
-        room.is_full = True
-        self._loop.call_soon(room.on_next_turn)
-        return None
-
-    def _full(self, target: Target) -> CacheFullError:
-        """Return the error for a target that does not fit, and log it from time to time."""
-        most, what, cure = self._followed_max, self._kind.plural, "raise limits.followed_max"
-        if isinstance(target, Pattern):
-            most, what, cure = limits.FOREIGN_GROUPS_MAX, f"groups of {what}", "use fewer groups"
-        reason = f"this node follows {most} {what} already: ask another node, or {cure}"
-        if (
-            now_s := self._loop.time()
-        ) >= self._room.logged_s + limits.FOREIGN_FULL_LOG_MS / 1000.0:
-            self._room.logged_s = now_s
-            _logger.error("cannot follow %s for a client: %s", target, reason)
-        return CacheFullError(reason, limit=most)
-
-    def _count(self, topic: CachedTopic[M], change: int) -> None:
-        self._room.by_client[topic.watches] += change
-        if isinstance(topic.target, Pattern):
-            self._room.groups += change
-
-    def _drop(self, topic: CachedTopic[M]) -> None:
-        del self._topics[topic.target]
-        self._count(topic, -1)
-        topic.watches.release(topic.watch, topic)
-        for callback in topic.on_dropped:
-            callback()
-
-    async def run(self) -> None:
-        """End unused subscriptions, until cancelled."""
-        unused_s = limits.FOREIGN_UNUSED_MS / 1000.0
-        while True:
-            await asyncio.sleep(unused_s / 4)
-            before_s = self._loop.time() - unused_s
-            for each in list(self._topics.values()):
-                if each.used_s < before_s and not each.is_in_use:
-                    self._drop(each)
-
 
 def restoring_error() -> ListWithheldError:
     """Return the error for a list that is withheld after a restore."""
@@ -586,8 +411,8 @@ def restoring_error() -> ListWithheldError:
     )
 
 
-def _is_unused(topic: CachedTopic[Any]) -> bool:
-    return not topic.is_in_use and topic.watch.is_loaded
+def _group_of(key: ServiceKey) -> Pattern:
+    return Pattern(key.namespace, key.group, "")
 
 
 def _check_target(target: Target) -> None:
@@ -598,6 +423,6 @@ def _check_target(target: Target) -> None:
         valid_key(*target)
 
 
-type ServiceCache = TopicCache[model_pb2.Instance]
-type ItemCache = TopicCache[configuration_pb2.ConfigVersion]
+type ServiceCache = PortTopics[model_pb2.Instance]
+type ItemCache = PortTopics[configuration_pb2.ConfigVersion]
 type CachedServices = CachedTopic[model_pb2.Instance]

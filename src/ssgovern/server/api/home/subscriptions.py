@@ -1,4 +1,4 @@
-"""The subscriptions that a node's relay keeps for native clients.
+"""The entries of the node's cache that serve native clients, for shards that the node lacks.
 
 Invariants: a subscription begins only on a copy that is being fed, and that includes every position
 which this node has confirmed to a wait. Subscribers learn within a second that it is no longer fed.
@@ -13,12 +13,13 @@ from typing import Any
 
 from ssgovern.core.registry.topics import TopicChange
 from ssgovern.errors import ShardMovedError, ShardUnavailableError, SsGovernError
-from ssgovern.model import ORIGIN, NodeId, ServiceKey, ShardId, shard_of
+from ssgovern.model import ORIGIN, ServiceKey, ShardId, shard_of
 from ssgovern.model.topics import is_service
 from ssgovern.sdk.client.following.watch import ShardPattern, Watch
+from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.values import Change
-from ssgovern.server.api.cluster_client import ClusterClient, RelayClient
-from ssgovern.server.api.home.views import RelayedView, relayed_position_of, relayed_view_of
+from ssgovern.server.api.topics.cache import CacheEntry, CacheTable, TopicCache
+from ssgovern.server.api.topics.copies import TopicCopy
 from ssgovern.server.service.min_positions import READ_PAUSE_S, MinPosition
 from ssgovern.server.service.push import PushService
 from ssgovern.server.service.relayed_topic import RelayedTopic
@@ -29,23 +30,40 @@ READY_S = 3.0
 """How long a subscription waits for its copy. The client then goes to the holders itself."""
 _TICK_S = 0.5
 _UNUSED_S = 30.0
-_TICKS_FOR_UNUSED = 20
 
 
-class Followed:
+class Followed(CacheEntry):
     """One subscription of the relay."""
 
-    __slots__ = ("awaited", "reported_ms", "stale_since_ms", "used_s", "watch")
+    __slots__ = ("_is_followed", "_on_closed", "awaited", "reported_ms", "stale_since_ms", "watch")
 
-    def __init__(self) -> None:
-        self.watch: Watch[Any]
+    def __init__(
+        self,
+        target: RelayTarget,
+        watches: Watches,
+        is_followed: Callable[[RelayTarget], bool],
+        on_closed: Callable[[Followed], None],
+    ) -> None:
+        super().__init__()
+        self._is_followed, self._on_closed = partial(is_followed, target), on_closed
         self.awaited = 0
         """How many subscriptions wait for it."""
         self.stale_since_ms: int | None = None
         """That of the watch at the last tick."""
         self.reported_ms: int | None = None
         """The `stale_since_ms` of which subscribers have last been told."""
-        self.used_s = asyncio.get_running_loop().time()
+        self.watch: Watch[Any] = watches.open(target, self)
+
+    @property
+    def is_in_use(self) -> bool:
+        return bool(self.awaited) or self._is_followed()
+
+    @property
+    def must_end(self) -> bool:
+        return self.watch.error is not None and not self.is_in_use
+
+    def close(self) -> None:
+        self._on_closed(self)
 
     def on_change(self, change: Change[Any]) -> None:
         """Do nothing, because the view itself passes its changes on."""
@@ -61,38 +79,34 @@ class Followed:
     def topic(self, key: ServiceKey) -> RelayedTopic | None:
         """Return one of its topics, if a holder has sent it."""
         view = self.watch.views.get(key)
-        return view.topic if isinstance(view, RelayedView) and view.loaded else None
+        return view.relayed if isinstance(view, TopicCopy) and view.loaded else None
 
     def topics(self) -> Iterator[RelayedTopic]:
         """Yield the topics that a holder has sent."""
         return filter(None, map(self.topic, self.watch.views))
 
 
-class HomeCopies:
+class RelayedSubscriptions:
     """The `RelayedTopics` of a node in a cluster."""
 
     def __init__(
         self,
-        node: NodeId,
+        cache: TopicCache,
         push: PushService,
-        cluster: ClusterClient,
         keeps: Callable[[ShardId], bool],
         offer: Callable[[list[TopicChange]], None],
     ) -> None:
         self.keeps = keeps
         """Whether this node holds a shard, and is meant to keep it."""
-        self._node = node
+        self.cache = cache
+        self.min_positions = cache.min_positions
         self._push = push
-        self._cluster = cluster
         self._offer = offer
-        self._loop = asyncio.get_running_loop()
-        self._relay: RelayClient | None = None
-        self._followed: dict[RelayTarget, Followed] = {}
+        self._table: CacheTable[RelayTarget, Followed] = cache.add_table("topics", _UNUSED_S)
+        self._followed = self._table.entries
         self._targets: dict[ShardId, dict[RelayTarget, Followed]] = {}
         """The same, by shard."""
-        self.min_positions = push.applied.min_positions
-        self.min_positions.position_of = relayed_position_of
-        cluster.relay_view_of = partial(relayed_view_of, self._on_change)
+        cache.on_relayed = self._on_change
 
     def __len__(self) -> int:
         return len(self._followed)
@@ -104,14 +118,17 @@ class HomeCopies:
         followed = self._followed.get(target)
         return None if followed is None or self.keeps(followed.watch.shards[0]) else followed
 
+    def make_room(self, target: RelayTarget) -> None:
+        """Raise CacheFullError if the node cannot follow another target."""
+        self._table.make_room(target)
+
     def ready(
         self, target: RelayTarget, known: Mapping[ServiceKey, MinPosition]
     ) -> Followed | None:
         """Return a target's copy if a subscriber with these positions may have it now."""
-        followed = self._followed.get(target)
+        followed = self._table.use(target)
         if followed is None or not followed.is_fed or not self._includes(target, known):
             return None
-        followed.used_s = self._loop.time()
         return followed
 
     async def until_ready(
@@ -119,7 +136,7 @@ class HomeCopies:
     ) -> Followed:
         """Follow a target, and return it once `ready` would. Raises SsGovernError."""
         try:
-            followed = self._follow(target, self._relay or await self.relay())
+            followed = self._follow(target, (await self.cache.connect()).watches)
         except SsGovernError as error:
             # The client would take the relay's own error for the end of its subscription.
             raise ShardMovedError(f"this node cannot relay: {error.message}") from error
@@ -136,14 +153,8 @@ class HomeCopies:
             raise ShardUnavailableError(f"no holder has sent {target} to this node") from None
         finally:
             followed.awaited -= 1
-            followed.used_s = self._loop.time()
+            self._table.use(target)
         return followed
-
-    async def relay(self) -> RelayClient:
-        """Return the node's relay. Raises SsGovernError."""
-        self._relay = await self._cluster.relay(self._node)
-        self.min_positions.relay = self._relay.session, self._relay.watches
-        return self._relay
 
     def _includes(self, target: RelayTarget, known: Mapping[ServiceKey, MinPosition]) -> bool:
         """Whether a copy has all that a new subscriber must get. If not, refresh it."""
@@ -151,10 +162,10 @@ class HomeCopies:
         lacking = [key for key, minimum in known.items() if not ensure_at_least(key, minimum)]
         return self.min_positions.is_complete(partial(_covers, target)) and not lacking
 
-    def _follow(self, target: RelayTarget, relay: RelayClient) -> Followed:
+    def _follow(self, target: RelayTarget, watches: Watches) -> Followed:
         if (followed := self._followed.get(target)) is None:
-            followed = Followed()
-            followed.watch = relay.watches.open(target, followed)
+            on_closed = partial(self._release, target, watches)
+            followed = Followed(target, watches, self._push.is_followed, on_closed)
             self._followed[target] = followed
             self._targets.setdefault(followed.watch.shards[0], {})[target] = followed
         return followed
@@ -176,7 +187,7 @@ class HomeCopies:
 
     def _on_deleted(self, topic: RelayedTopic) -> None:
         """A list that still names a deleted rule would send each new subscriber to its primary."""
-        now_s = self._loop.time()
+        now_s = asyncio.get_running_loop().time()
         for target in self._targets[shard_of(*topic.key)]:
             if isinstance(target, ServiceKey) and is_service(target.group):
                 self.min_positions.require(target, MinPosition(topic.position, now_s), now_s)
@@ -195,15 +206,13 @@ class HomeCopies:
     # --- upkeep ----------------------------------------------------------------------------
 
     async def run(self, interrupt: Callable[[list[RelayTarget]], None]) -> None:
-        """Report the copies that are no longer fed, and end the needless ones, until cancelled."""
+        """Report the copies that are no longer fed, and hand shards over, until cancelled."""
         while True:
-            for _ in range(_TICKS_FOR_UNUSED):
-                await asyncio.sleep(_TICK_S)
-                if unfed := self._newly_unfed():
-                    interrupt(unfed)
-                for shard in [each for each in self._targets if self.keeps(each)]:
-                    self._hand_over(shard)
-            self._sweep(self._loop.time())
+            await asyncio.sleep(_TICK_S)
+            if unfed := self._newly_unfed():
+                interrupt(unfed)
+            for shard in [shard for shard in self._targets if self.keeps(shard)]:
+                self._hand_over(shard)
 
     def _newly_unfed(self) -> list[RelayTarget]:
         """A change to another holder usually takes less than a tick, and interrupts nobody."""
@@ -216,29 +225,20 @@ class HomeCopies:
                 found += [target] if self._push.is_followed(target) else []
         return found
 
-    def _sweep(self, now_s: float) -> None:
-        for target, followed in list(self._followed.items()):
-            if followed.awaited or self._push.is_followed(target):
-                followed.used_s = now_s
-            elif now_s - followed.used_s > _UNUSED_S or followed.watch.error is not None:
-                self._drop(target)
-
     def _hand_over(self, shard: ShardId) -> None:
         """Serve the subscribers of a shard that has come to this node from the shard itself."""
         for target, followed in list(self._targets[shard].items()):
             for key in followed.watch.views:
                 for subscriber in self._push.subscriptions.audience(key):
                     self._push.resend(subscriber, key, ORIGIN)
-            self._drop(target)
+            self._table.drop(target)
 
-    def _drop(self, target: RelayTarget) -> None:
-        followed = self._followed.pop(target)
+    def _release(self, target: RelayTarget, watches: Watches, followed: Followed) -> None:
         shard = followed.watch.shards[0]
         del self._targets[shard][target]
         if not self._targets[shard]:
             del self._targets[shard]
-        assert self._relay is not None, "it has opened the watch"
-        self._relay.watches.release(followed.watch, followed)
+        watches.release(followed.watch, followed)
 
 
 def _covers(target: RelayTarget, key: ServiceKey) -> bool:
