@@ -42,8 +42,8 @@ class Fleet:
         self.tickets: dict[int, str] = {}
         """What each program's Nacos login returned."""
         self.items_read = 0
-        self.lists_grown = 0
-        """How often a starter's list has gained instances."""
+        self.grown_s: list[float] = []
+        """When a starter's list has gained instances, each time."""
         self.sizes: dict[str, int] = {}
         """The number of instances of each service that does not have the usual five."""
         self.sends_reports = False

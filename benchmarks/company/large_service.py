@@ -58,9 +58,9 @@ class LargeService:
         fleet, large_s, small_s = self._fleet, 0.0, 0.0
 
         async def join(service: CompanyService, number: int) -> float:
-            wanted, begun_s, cpu_s = fleet.lists_grown + CALLERS, time.monotonic(), self._cpu_s()
+            wanted, begun_s, cpu_s = len(fleet.grown_s) + CALLERS, time.monotonic(), self._cpu_s()
             await self._register(service, number)
-            await until(lambda: wanted - fleet.lists_grown)
+            await until(lambda: wanted - len(fleet.grown_s))
             await asyncio.sleep(_CONFIRMING_S)
             return self._cpu_s() - cpu_s - rest_share * (time.monotonic() - begun_s)
 

@@ -136,7 +136,8 @@ class Application:
             lost = healthy - added
         if lost:
             fleet.losses[LOST_FROM_LIST] += 1
-        fleet.lists_grown += not added <= healthy
+        if not added <= healthy:
+            fleet.grown_s.append(time.monotonic())
         healthy -= lost
         healthy |= added
         if len(healthy) >= fleet.sizes.get(name, INSTANCES_PER_SERVICE):
