@@ -176,8 +176,12 @@ class _Starter:
         return answer
 
     async def _poll_through(self, stream: NodeStream) -> Any:
-        message = {"poll": self._body(is_for_stream=True), "reporting": self._reporting}
-        waiting = self._response = stream.send({**message})
+        message: dict[str, object] = {"poll": self._body(is_for_stream=True)}
+        if stream.pushed_s is not None:
+            message["applied_ago_ms"] = int((time.monotonic() - stream.pushed_s) * 1000)
+        stream.on_push, stream.confirm = self._application.apply_services, self._poll_again
+        stream.pushed_s = None
+        waiting = self._response = stream.send({**message, "reporting": self._reporting})
         loop, response = self._polls, await waiting
         if loop != self._polls:
             return None

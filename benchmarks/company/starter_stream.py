@@ -3,6 +3,7 @@
 import asyncio
 import json
 import time
+from collections.abc import Callable
 from itertools import count
 from typing import Any, cast
 
@@ -11,7 +12,8 @@ from websockets.frames import Frame, Opcode
 from websockets.protocol import State
 from websockets.uri import parse_uri
 
-_HEARTBEAT_S, _SILENCE_S_MAX = 1.0, 4.0
+_HEARTBEAT_S, _HEARD_LATELY_S, _SILENCE_S_MAX = 1.0, 1.1, 4.0
+_PARTIAL = 206
 _encode = json.JSONEncoder(separators=(",", ":")).encode
 
 
@@ -21,6 +23,12 @@ class NodeStream(asyncio.Protocol):
     def __init__(self) -> None:
         self.transport: asyncio.Transport
         self.heard_s = time.monotonic()
+        self.on_push: Callable[[Any], None] | None = None
+        """Applies a push for the open poll."""
+        self.confirm: Callable[[], None] | None = None
+        """Starts the next poll, in place of a heartbeat."""
+        self.pushed_s: float | None = None
+        """When the first push was applied that no poll has confirmed."""
         self._loop = asyncio.get_running_loop()
         self._frames: ClientProtocol
         self._status: asyncio.Future[int] = self._loop.create_future()
@@ -71,13 +79,21 @@ class NodeStream(asyncio.Protocol):
             if not isinstance(event, Frame):
                 self._status.set_result(getattr(event, "status_code", 0))
             elif event.opcode is Opcode.TEXT:
-                message = json.loads(bytes(event.data))
-                if (response := self._waiting.get(message["request"])) and not response.done():
-                    response.set_result(message)
+                self._on_message(json.loads(bytes(event.data)))
             elif event.opcode is Opcode.CLOSE:
                 self.transport.close()
 
+    def _on_message(self, message: Any) -> None:
+        if (response := self._waiting.get(message["request"])) is None or response.done():
+            return
+        if message["status"] != _PARTIAL:
+            response.set_result(message)
+        elif self.on_push is not None:
+            self.pushed_s = self.pushed_s or self.heard_s
+            self.on_push(message["body"]["services"])
+
     def connection_lost(self, exc: Exception | None) -> None:
+        self.on_push = self.confirm = None
         if not self._status.done():
             self._status.set_result(0)
         for response in self._waiting.values():
@@ -89,10 +105,18 @@ class NodeStream(asyncio.Protocol):
             self.transport.abort()
         elif not self.transport.is_closing():
             if self.is_open:
-                self._frames.send_ping(b"")
-                self._flush()
+                self._send_heartbeat()
             self._loop.call_later(_HEARTBEAT_S, self._beat)
 
+    def _send_heartbeat(self) -> None:
+        if time.monotonic() - self.heard_s > _HEARD_LATELY_S:
+            self._frames.send_ping(b"")
+        elif self.pushed_s is None:
+            self._frames.send_pong(b"")
+        self._flush()
+        if self.pushed_s is not None and self.confirm is not None:
+            self.confirm()
+
     def _flush(self) -> None:
-        if not self.transport.is_closing():
-            self.transport.write(b"".join(self._frames.data_to_send()))
+        if not self.transport.is_closing() and (output := self._frames.data_to_send()):
+            self.transport.write(b"".join(output))

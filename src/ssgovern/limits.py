@@ -237,10 +237,12 @@ CLIENT_READ_PAUSE_MS_MAX = 1_000
 """The longest pause of queued reads per loop iteration, above `CLIENT_READ_UNCOMMITTED_MAX`."""
 CLIENT_READ_FREE_BYTES = 512
 """A read up to this size, such as a heartbeat or a single request, is never queued."""
+STREAM_HEARTBEAT_MS = 1_000
+"""The time between two heartbeats of a program that keeps a WebSocket, such as a Spring starter."""
 PARKING_HEARTBEATS_PER_S_MIN = 100
 """A node parks idle connections only if it receives at least this many heartbeats per second.
 
-See `server.api.native.parking`.
+See `server.api.parking`.
 """
 PARKED_AFTER_READS = 2
 """After this many idle reads in a row, a node parks a connection: it reads it only at intervals."""

@@ -28,7 +28,7 @@ pytestmark = [needs_spring, pytest.mark.timeout(900)]
 
 _CALLEE = CompanyService(10)
 _PROGRAM = CompanyProgram(0, CompanyService(0), (_CALLEE,))
-_AT_REST_PINGS = 30
+_AT_REST_HEARTBEATS = 30
 
 
 def _route(exchange: Exchange) -> str:
@@ -65,8 +65,8 @@ async def _until(is_done: Callable[[], bool]) -> None:
 
 
 async def _rest(balancer: RecordingBalancer) -> None:
-    wanted = balancer.pings + _AT_REST_PINGS
-    await _until(lambda: balancer.pings >= wanted)
+    wanted = balancer.heartbeats + _AT_REST_HEARTBEATS
+    await _until(lambda: balancer.heartbeats >= wanted)
 
 
 def _real_starter(installation: Installation, balancer: RecordingBalancer) -> Program:
@@ -110,6 +110,8 @@ async def _record(place: Place, web_port: int) -> list[tuple[list[Exchange], int
                     (await web.get(f"http://{HOST}:{jvm.port}/")).raise_for_status()
                 await registry.configuration.publish(_PROGRAM.items[0], "cart.title: basket")
                 await _rest(real)
+                await registry.register(_CALLEE.name, host=HOST, port=free_port())
+                await _rest(real)
                 before = [(len(it.exchanges), it.pings) for it in (real, modelled)]
                 await _rest(real)
                 after = [(len(it.exchanges), it.pings) for it in (real, modelled)]
@@ -134,4 +136,6 @@ def test_the_model_sends_the_requests_of_the_starter(tmp_path: Path, web_port: i
         _record(Place(tmp_path, cores, cores), web_port)
     )
     assert _sent(modelled) == _sent(real)
+    assert any(".applied_ago_ms" in field for field in _sent(real)), "a push was confirmed"
     assert abs(pings - real_pings) <= 2
+    assert real_pings < _AT_REST_HEARTBEATS, "some heartbeats need no response"

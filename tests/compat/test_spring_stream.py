@@ -82,6 +82,26 @@ def test_a_dead_or_paused_application_leaves(spring, tmp_path, measured, nodes, 
         )
 
 
+def test_new_instances_are_pushed_and_confirmed(spring):
+    """The application confirms each push, and a removal after some pushes arrives too."""
+    servers = spring.site.env["SS_GOVERN_SERVER"]
+    with blocking.connect(servers, timeout=START_S) as registry:
+        spring.python("stock")
+        with recording(spring.http_port) as balancer:
+            program = cart(spring, balancer.address, main="Clients")
+            assert get(program.port, "/template/stock")[0] == 200
+            [first] = registry.get("stock")
+            wanted = balancer.heartbeats + 12
+            wait_until(lambda: balancer.heartbeats >= wanted, seconds=START_S)
+            added = [registry.register("stock", host="127.0.0.1", port=port) for port in (1, 2, 3)]
+            wait_until(lambda: any("applied_ago_ms" in it.request for it in balancer.of("all")))
+            for registration in added:
+                assert registry.drain("stock", registration.id, timeout=START_S).complete
+            assert [get(program.port, "/template/stock")[0] for _ in range(8)] == [200] * 8
+            assert first in registry.get("stock")
+            assert "do not fit" not in program.stop()
+
+
 def test_one_connection_carries_everything_and_may_be_cut(spring):
     """Only the first read of the items needs a request, because no bean exists by then."""
     publish(spring, "basket", "")
@@ -100,8 +120,8 @@ def test_one_connection_carries_everything_and_may_be_cut(spring):
             client.shutdown(socket.SHUT_RDWR)
             wait_until(lambda streams=streams: len(balancer.of("stream")) > streams)
             assert "1 program has it" in publish(spring, f"title {streams}")
-            wanted = balancer.pings + 6
-            wait_until(lambda wanted=wanted: balancer.pings >= wanted, seconds=START_S)
+            wanted = balancer.heartbeats + 6
+            wait_until(lambda wanted=wanted: balancer.heartbeats >= wanted, seconds=START_S)
         said = program.stop()
     assert said.count(": registered ") == 1
     assert "drained: " in said
@@ -117,13 +137,13 @@ def test_the_failure_of_its_node_removes_no_application(spring, tmp_path, fault)
         balancer.targets = [ports[2]]
         cluster.nodes[1].send(fault)
         wait_until(lambda: balancer.of("all")[-1].target == ports[2], program.said, START_S)
-        wanted = balancer.pings + 10
-        wait_until(lambda: balancer.pings >= wanted, program.said, START_S)
+        wanted = balancer.heartbeats + 10
+        wait_until(lambda: balancer.heartbeats >= wanted, program.said, START_S)
         if fault == signal.SIGSTOP:
             cluster.nodes[1].send(signal.SIGCONT)
         publish(spring, "trolley", "")
         wait_until(lambda: title_of(program) == "trolley", program.said, START_S)
-        wait_until(lambda: balancer.pings >= wanted + 10, program.said, START_S)
+        wait_until(lambda: balancer.heartbeats >= wanted + 10, program.said, START_S)
         assert len(spring.instances("cart")) == 1
         assert program.said().count(": registered ") == 1
 

@@ -72,8 +72,8 @@ class Socket:
             await self.read()
         return self.frames.close_rcvd and self.frames.close_rcvd.reason
 
-    def ping(self):
-        self.frames.send_ping(b"")
+    def ping(self, *, wants_pong=True):
+        (self.frames.send_ping if wants_pong else self.frames.send_pong)(b"")
         self._flush()
 
     def say_goodbye(self):
@@ -97,7 +97,7 @@ class Socket:
 
 
 class Streamer(Poller):
-    """It pings every second, leaves a node that is silent for 4 s, and registers if it must."""
+    """It beats every second, leaves a node that is silent for 4 s, and registers if it must."""
 
     def __init__(self, name, node, *services, serves="", host="10.0.0.1", **others):
         super().__init__(name, node, *services, **others)
@@ -107,6 +107,7 @@ class Streamer(Poller):
         self.registrations = 0
         self.reconnect_s = 0.0
         self.sent = []
+        self.pushes = []
 
     async def run(self):
         while True:
@@ -139,10 +140,10 @@ class Streamer(Poller):
             socket.cut()
 
     async def _ping(self, socket):
-        while True:
+        for beat in count():
             await asyncio.sleep(1)
             if not socket.is_closed:
-                socket.ping()
+                socket.ping(wants_pong=beat % 2 == 0)
 
     async def _response(self, socket, number):
         while not (found := [it for it in socket.messages if it["request"] == number]):
@@ -169,7 +170,8 @@ class Streamer(Poller):
         self._sent = state
         self.sent.append(poll)
         number = socket.send(poll=poll | {"serial": self._serial}, reporting=self._reporting)
-        response = await self._response(socket, number)
+        if (response := await self._apply_pushes(socket, number)) is None:
+            return True
         if response["status"] != 200:
             self.refusals.append(response)
             return False
@@ -183,6 +185,21 @@ class Streamer(Poller):
             await socket.read()
         self._apply(answer)
         return not answer["move"]
+
+    async def _apply_pushes(self, socket, number):
+        """Return a poll's response, or None a second after its first push."""
+        with suppress(TimeoutError):
+            async with asyncio.timeout(None) as confirming:
+                while (response := await self._response(socket, number))["status"] == 206:
+                    socket.messages.remove(response)
+                    self.pushes.append(response["body"])
+                    self._apply({"items": [], "lease_lost": False} | response["body"])
+                    if confirming.when() is None:
+                        confirming.reschedule(asyncio.get_running_loop().time() + 1)
+                return response
+        if not confirming.expired():
+            raise TimeoutError
+        return None
 
     def _difference(self, state):
         old = self._sent

@@ -60,7 +60,8 @@ class RecordingBalancer(ThreadingTCPServer):
         """The sockets to the client and to the node of each open connection, by its number."""
         self.numbers = count(1)
         self.passes_upgrade = passes_upgrade
-        self.pings = 0
+        self.heartbeats = self.pings = 0
+        """The clients' heartbeats, and those of them that ask for a response."""
 
     def of(self, route: str) -> list[Exchange]:
         """Return the exchanges whose path ends with `route`."""
@@ -114,6 +115,8 @@ class _Forwarder(StreamRequestHandler):
             self.server.exchanges.append(exchange)
 
         def on_response(message):
+            if message["status"] == 206:
+                return
             exchange = open_requests.pop(message["request"])
             exchange.status, exchange.response = message["status"], message["body"]
 
@@ -129,7 +132,9 @@ class _Forwarder(StreamRequestHandler):
             while received := source.read1():
                 frames.receive_data(received)
                 for frame in frames.events_received():
-                    self.server.pings += frame.opcode is Opcode.PING
+                    if side is Side.SERVER and frame.opcode in (Opcode.PING, Opcode.PONG):
+                        self.server.heartbeats += 1
+                        self.server.pings += frame.opcode is Opcode.PING
                     if frame.opcode is Opcode.TEXT:
                         on_message(json.loads(bytes(frame.data)))
                 sink.sendall(received)

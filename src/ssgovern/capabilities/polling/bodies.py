@@ -66,6 +66,12 @@ class PollAllAsk(Ask):
     )
     changes: StateChanges | None = Field(default=None, description="instead of `state`")
 
+    @property
+    def only_confirms(self) -> bool:
+        """Whether it asks for nothing new."""
+        services = () if self.changes is None else self.changes.services
+        return self.state is None and all(service.applied for service in services)
+
 
 class ChangedService(FollowedService):
     """A service. With `since`, `instances` has only the added and the changed ones."""
@@ -102,7 +108,7 @@ class StreamQuery(FollowQuery):
         default=5_000,
         ge=limits.LEASE_TTL_MS_MIN,
         le=limits.LEASE_TTL_MS_MAX,
-        description="after this silence, the program counts as dead; send a ping every second",
+        description="after this silence, the program counts as dead; send a frame every second",
     )
     name: Name = Field(default="", description="names the program if a proxy prevents the upgrade")
 
@@ -121,6 +127,9 @@ class StreamRequest(Ask):
         max_length=64,
         description="of the last poll; without it, each gets a response",
     )
+    applied_ago_ms: int = Field(
+        default=0, ge=0, le=3_600_000, description="since the first push that the poll confirms"
+    )
     method: Literal["GET", "PUT", "POST", "DELETE"] = "GET"
     path: str = Field(default="", max_length=2_000, pattern=r"^[A-Za-z0-9%/_.~:@*-]*$")
     lease: str = Field(default="", max_length=64, pattern=r"^[A-Za-z0-9_-]*$")
@@ -131,7 +140,7 @@ class StreamResponse(Body):
     """A node's message. A poll gets none until the program lacks something."""
 
     request: int
-    status: int
+    status: int = Field(description="206 pushes further instances, and leaves the poll open")
     body: Any = Field(description="that of the HTTP response")
 
 

@@ -1,18 +1,21 @@
 """Handles `pollAll`, and the two polls that it joins: `pollServices` and `pollItems`.
 
-The answers are put together from JSON that all programs share.
+A stream passes its polls through `check_poll` and `open_poll` too.
 """
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Sequence
 from contextlib import closing
-from typing import NamedTuple
-
-from pydantic_core import to_json
 
 from ssgovern.capabilities.polling.bodies import PollAllAsk, ProgramState
+from ssgovern.capabilities.polling.changes import (
+    NOT_LOADED,
+    Changes,
+    empty_answer,
+    next_changes,
+    order_to_resend,
+    with_secrets,
+)
 from ssgovern.capabilities.polling.items.bodies import ItemsPollAsk, ItemsState
 from ssgovern.capabilities.polling.leases import PolledLease
 from ssgovern.capabilities.polling.poll import Poll
@@ -23,50 +26,7 @@ from ssgovern.errors import SsGovernError, UnavailableError
 from ssgovern.model import NodeId, valid_key
 from ssgovern.server.api.http.answers import Answer
 from ssgovern.server.api.http.context import ApiContext
-from ssgovern.server.api.http.problems import problem_of
-from ssgovern.server.api.http.request import WHO, ApiRequest
-
-_SECRETS_S = 2.0
-"""How long the read of a secret may keep `pollAll` from sending a list."""
-_NOT_LOADED = "the items have not arrived at this node yet: try again, or ask another node"
-_BOOLEANS = b"false", b"true"
-
-
-class Changes(NamedTuple):
-    """The result of `pollAll`. Its services and items are JSON already."""
-
-    node: int
-    resend: bool
-    move: bool
-    services: Sequence[bytes]
-    items: Sequence[bytes]
-    items_problem: SsGovernError | None
-    lease_age_ms: int | None
-    lease_lost: bool
-    reporting: bytes
-
-    @property
-    def has_news(self) -> bool:
-        """Whether the program must act on this, apart from its lease's age and its reporting."""
-        is_order = self.resend or self.move or self.lease_lost
-        return is_order or bool(self.services or self.items or self.items_problem)
-
-    def encoded(self) -> bytes:
-        """Return a `PolledChanges`."""
-        problem = self.items_problem and problem_of(self.items_problem).model_dump()
-        return b"".join(
-            (
-                b'{"node":%d' % self.node,
-                b',"resend":%b' % _BOOLEANS[self.resend],
-                b',"move":%b' % _BOOLEANS[self.move],
-                b',"services":[%b]' % b",".join(self.services),
-                b',"items":[%b]' % b",".join(self.items),
-                b',"items_problem":%b' % to_json(problem),
-                b',"lease_age_ms":%b' % to_json(self.lease_age_ms),
-                b',"lease_lost":%b' % _BOOLEANS[self.lease_lost],
-                b',"reporting":"%b"}' % self.reporting,
-            )
-        )
+from ssgovern.server.api.http.request import ApiRequest
 
 
 async def poll_services(context: ApiContext, request: ApiRequest) -> Answer:
@@ -109,63 +69,78 @@ async def poll_items(context: ApiContext, request: ApiRequest) -> Answer:
             if not await poll.wait():
                 break
         if not items.is_loaded:
-            raise UnavailableError(_NOT_LOADED)
+            raise UnavailableError(NOT_LOADED)
         return Answer(b'{"items":[%b]}' % b",".join(await poll.with_secrets(changed)))
 
 
 async def poll_all(context: ApiContext, request: ApiRequest) -> Answer:
     """Renew a program's lease, note what it has applied, and wait for anything that it lacks."""
-    return Answer((await next_changes(context, request)).encoded())
-
-
-async def next_changes(context: ApiContext, request: ApiRequest) -> Changes:
-    """Handle one poll, whether it came as a request or through a stream."""
     asked = request.body
     assert isinstance(asked, PollAllAsk), "parsed as the operation declares"
-    poll, state = Poll(context, request, asked.id), asked.state
-    programs = poll.programs
-    program = programs.find(poll.session_id)
+    poll = Poll(context, request, asked.id)
+    if (changes := check_poll(poll, asked)) is None:
+        if poll.program is None:
+            await poll.admit()
+        with closing(poll):
+            changes = open_poll(poll, asked) or await _next_answer(poll)
+    return Answer(changes.encoded())
+
+
+async def _next_answer(poll: Poll) -> Changes:
+    while True:
+        changes = next_changes(poll)
+        if changes is not None and (whole := await with_secrets(poll, changes)) is not None:
+            return whole
+        if not poll.is_latest or not await poll.wait():
+            return empty_answer(poll)
+
+
+def check_poll(poll: Poll, asked: PollAllAsk) -> Changes | None:
+    """Keep a poll's lease, or else return its answer. A new program must be admitted next."""
+    programs, program, state = poll.programs, poll.program, asked.state
+    poll.lease = None
     if state is not None and not (state.services or state.items or state.lease):
         if program is not None:
             programs.end(program, program.services, program.items)
-        _keep_lease(poll, request, asked, None)
-        return _answer(poll)
+        _keep_lease(poll, asked)
+        return empty_answer(poll)
     poll.check_fitness()
     serial = 0 if program is None else program.serial
     # The node keeps no items that it has refused, so it needs their names for another attempt.
     known_serial = asked.serial if asked.changes is None else asked.serial - 1
     is_known = program is not None and known_serial == serial > 0 and not program.items_problem
     if asked.serial < serial or (state is None and not is_known):
-        return _answer(poll, resend=True)
-    lease = _lease_of(poll, program, state)
+        return order_to_resend(poll)
+    poll.lease, poll.is_first = _lease_of(poll, program, state), not serial
     # First, because the poll may have to wait for its admission, or be refused.
-    _keep_lease(poll, request, asked, lease)
-    if state is not None:
-        program = await poll.admit()
+    _keep_lease(poll, asked)
+    return None
+
+
+def open_poll(poll: Poll, asked: PollAllAsk) -> Changes | None:
+    """Apply the poll of a program that the node serves, and open it; or else return its answer."""
+    program = poll.program
+    assert program is not None, "callers have admitted it"
+    if asked.state is not None:
         if asked.serial < program.serial:
-            return _answer(poll, resend=True)
-        _set_state(poll, program, asked.serial, state, lease)
-    assert program is not None, "a poll without a state has the serial of a known program"
-    if state is None and asked.changes is not None:
+            return order_to_resend(poll)
+        _set_state(poll, program, asked.serial, asked.state)
+    elif asked.changes is not None:
         poll.change_services(program, asked.changes.services)
         if asked.changes.items is not None:
             _set_items(poll, program, asked.changes.items)
         program.serial = asked.serial
-    with closing(poll):
-        poll.open(program.services, program.items if program.has_joint_items else None)
-        return await _next_answer(poll, program, is_first=not serial)
+    poll.open(program.services, program.joint_items)
+    return None
 
 
-def _keep_lease(
-    poll: Poll, request: ApiRequest, asked: PollAllAsk, lease: PolledLease | None
-) -> None:
-    caller, stream, state = request.scope.get(WHO), poll.stream, asked.state
-    if stream is not None:
-        if state is not None:
-            stream.origin = _origin_of(state, poll.programs.node)
-        poll.programs.streams.keep(stream, lease, caller, asked.serial)
-    elif lease is not None:
-        poll.programs.renewals.add(lease, caller)
+def _keep_lease(poll: Poll, asked: PollAllAsk) -> None:
+    if poll.stream is not None:
+        if asked.state is not None:
+            poll.stream.origin = _origin_of(asked.state, poll.programs.node)
+        poll.programs.streams.keep(poll.stream, poll.lease, poll.caller, asked.serial)
+    elif poll.lease is not None:
+        poll.programs.renewals.add(poll.lease, poll.caller)
 
 
 def _origin_of(state: ProgramState, node: int) -> ClientOrigin | None:
@@ -187,10 +162,8 @@ def _lease_of(
     return PolledLease(valid_key(*key), token)
 
 
-def _set_state(
-    poll: Poll, program: Program, serial: int, state: ProgramState, lease: PolledLease | None
-) -> None:
-    programs, is_new = poll.programs, not program.serial
+def _set_state(poll: Poll, program: Program, serial: int, state: ProgramState) -> None:
+    programs, lease, is_new = poll.programs, poll.lease, not program.serial
     name = state.items.name if state.items else state.lease and state.lease.service
     services = poll.follow_services(program, state.services or ServicesState(name=name or "?"))
     _set_items(poll, program, state.items)
@@ -213,66 +186,3 @@ def _set_items(poll: Poll, program: Program, items: ItemsState | None) -> None:
             program.items_problem = error
     elif program.has_joint_items:
         poll.programs.end(program, program.items)
-
-
-async def _next_answer(poll: Poll, program: Program, *, is_first: bool) -> Changes:
-    """Wait until there is something to send. A first answer also says that the node serves."""
-    services, lease = program.services, program.lease
-    items = program.items if program.has_joint_items else None
-    assert services is not None, "`pollAll` gives every program its services"
-    while True:
-        lists = poll.changed_services(services, as_deltas=True)
-        contents, problem = await _changed_items(poll, program, may_wait=not lists)
-        if lists or contents or (lease is not None and lease.is_lost):
-            return _answer(poll, lease, lists, contents, problem)
-        if poll.programs.moves.is_due(services):
-            return _answer(poll, lease, problem=problem, move=True)
-        is_served = not (services.is_due or (items is not None and items.is_due))
-        if is_first and is_served and (lease is None or lease.renewed_s is not None):
-            return _answer(poll, lease, problem=problem)
-        if not poll.is_latest or not await poll.wait():
-            if problem is None and items is not None and not items.is_loaded:
-                problem = UnavailableError(_NOT_LOADED)
-            return _answer(poll, lease, problem=problem)
-
-
-async def _changed_items(
-    poll: Poll, program: Program, *, may_wait: bool
-) -> tuple[list[bytes], SsGovernError | None]:
-    """Return the items that a program lacks, or else why it cannot have them."""
-    if program.items is None or not program.has_joint_items:
-        return [], program.items_problem
-    try:
-        changed = poll.changed_items(program, program.items)
-        ready = [each for each in changed if isinstance(each, bytes)]
-        if len(ready) == len(changed):
-            return ready, None
-        if not may_wait:
-            return [], None
-        async with asyncio.timeout(_SECRETS_S):
-            return await poll.with_secrets(changed), None
-    except TimeoutError:
-        return [], UnavailableError("a secret could not be read in time: try again")
-    except SsGovernError as error:
-        return [], error
-
-
-def _answer(
-    poll: Poll,
-    lease: PolledLease | None = None,
-    services: Sequence[bytes] = (),
-    items: Sequence[bytes] = (),
-    problem: SsGovernError | None = None,
-    *,
-    resend: bool = False,
-    move: bool = False,
-) -> Changes:
-    age_ms = None
-    if lease is not None and lease.renewed_s is not None:
-        age_ms = int((asyncio.get_running_loop().time() - lease.renewed_s) * 1000.0)
-    program, reporting = poll.programs.find(poll.session_id), b""
-    if program is not None and program.services is not None:
-        reporting = poll.programs.reporting.tag_of(program.services.own)
-    is_lost = lease is not None and lease.is_lost
-    node = poll.programs.node
-    return Changes(node, resend, move, services, items, problem, age_ms, is_lost, reporting)

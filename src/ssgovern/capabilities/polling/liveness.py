@@ -6,11 +6,14 @@ is unfit, while the cluster is overloaded, or together with most of the node's s
 
 from __future__ import annotations
 
+import math
+from collections.abc import Collection
+
+from ssgovern import limits
 from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.core.registry.silence import ClientOrigin, Silence, late_after_ms
 
 TICK_MS = 250
-HEARTBEAT_MS = 1_000
 RECONNECT_MS = 1_000
 """The time that a program has to open another stream after its connection has closed."""
 _MASS_WINDOW_MS = 5_000
@@ -21,18 +24,18 @@ _MASS_CLOSES_MIN, _MASS_CLOSES_ALWAYS = 2, 1_000
 class Heartbeats:
     """What is known about the life of one stream's program. Times are of one monotonic clock."""
 
-    __slots__ = ("heard_ms", "origin", "timeout_ms")
+    __slots__ = ("heard_ms", "late_after_ms", "origin", "timeout_ms")
 
     def __init__(self, now_ms: float, timeout_ms: float) -> None:
         self.heard_ms = now_ms
         self.timeout_ms = timeout_ms
+        self.late_after_ms = late_after_ms(timeout_ms, limits.STREAM_HEARTBEAT_MS)
         self.origin: ClientOrigin | None = None
         """Where the program runs, while it has an instance."""
 
     def silence(self, now_ms: float) -> Silence:
         """Return how long the program has been silent."""
-        late_ms = late_after_ms(self.timeout_ms, HEARTBEAT_MS)
-        return Silence(now_ms - self.heard_ms, late_ms, self.timeout_ms)
+        return Silence(now_ms - self.heard_ms, self.late_after_ms, self.timeout_ms)
 
 
 class Liveness:
@@ -45,6 +48,8 @@ class Liveness:
         self._open: dict[Heartbeats, None] = {}
         self._closed_ms: dict[Heartbeats, float] = {}
         self._tick_ms = now_ms
+        self._first_due_ms = math.inf
+        """No open stream times out earlier, so most ticks look at none."""
         self._mass_until_ms = now_ms
         hold.silence.watch(
             lambda: [stream for stream in self._open if stream.origin],
@@ -52,9 +57,14 @@ class Liveness:
             lambda stream: stream.origin,
         )
 
+    def streams(self) -> Collection[Heartbeats]:
+        """Return the open streams."""
+        return self._open
+
     def on_opened(self, stream: Heartbeats) -> None:
         """Start watching a stream."""
         self._open[stream] = None
+        self._first_due_ms = min(self._first_due_ms, stream.heard_ms + stream.timeout_ms)
 
     def on_lost(self, stream: Heartbeats, now_ms: float) -> None:
         """Handle a connection that has ended without a goodbye, as at a program's exit."""
@@ -70,7 +80,7 @@ class Liveness:
         """Return the streams of dead programs. Call this every `TICK_MS`; later is a stall."""
         self._discount_stall(now_ms)
         dead = []
-        for stream in [it for it in self._open if now_ms - it.heard_ms >= it.timeout_ms]:
+        for stream in self._timed_out(now_ms):
             if is_fit and not self._is_held(stream, now_ms - stream.heard_ms - stream.timeout_ms):
                 del self._open[stream]
                 dead.append(stream)
@@ -84,6 +94,13 @@ class Liveness:
             if is_fit and now_ms >= self._mass_until_ms and not self._is_held(stream, 0.0):
                 dead.append(stream)
         return dead
+
+    def _timed_out(self, now_ms: float) -> list[Heartbeats]:
+        if now_ms < self._first_due_ms:
+            return []
+        due_ms = {stream: stream.heard_ms + stream.timeout_ms for stream in self._open}
+        self._first_due_ms = min(due_ms.values(), default=math.inf)
+        return [stream for stream, at_ms in due_ms.items() if now_ms >= at_ms]
 
     def _discount_stall(self, now_ms: float) -> None:
         stall_ms, self._tick_ms = now_ms - self._tick_ms - TICK_MS, now_ms

@@ -14,12 +14,13 @@ from ssgovern import limits
 from ssgovern.capabilities.configuration.items_for import ItemsFor
 from ssgovern.capabilities.polling.items.bodies import ItemsState
 from ssgovern.capabilities.polling.items.follower import ItemsFollower, Secret
+from ssgovern.capabilities.polling.leases import PolledLease
 from ssgovern.capabilities.polling.programs import Program, session_id_of
 from ssgovern.capabilities.polling.requested import requested_by
 from ssgovern.capabilities.polling.service import PollingService
 from ssgovern.capabilities.polling.services.bodies import FollowedAsk, FollowQuery, ServicesState
 from ssgovern.capabilities.polling.services.follower import ServicesFollower
-from ssgovern.capabilities.polling.stream_leases import STREAM, ProgramStream
+from ssgovern.capabilities.polling.stream_leases import ProgramStream
 from ssgovern.capabilities.polling.subscriber import PollingSubscriber
 from ssgovern.errors import (
     InvalidArgumentError,
@@ -33,8 +34,9 @@ from ssgovern.model.hosts import Address
 from ssgovern.sdk.rules.language.items import check_service
 from ssgovern.server.api.http.context import ApiContext
 from ssgovern.server.api.http.endpoints.watching import seconds_of
-from ssgovern.server.api.http.request import ADMITTED_EXTENSION, WHO, ApiRequest
+from ssgovern.server.api.http.request import ADMITTED_EXTENSION, WHO, ApiRequest, actor_of
 from ssgovern.server.service.absences import Cause
+from ssgovern.server.service.access import Principal
 from ssgovern.server.service.receiver import SubscriberIdentity
 from ssgovern.transport.signal import Signal
 
@@ -43,22 +45,37 @@ _TICK_S, _ALIGNED_FROM_S = 0.05, 1.0
 
 
 class Poll:
-    """A request of `pollAll`, `pollServices` or `pollItems`. Close it once it has been opened."""
+    """A request of `pollAll`, `pollServices` or `pollItems`, or each poll of a stream in turn.
+
+    Close it once it has been opened.
+    """
 
     __slots__ = (
+        "_applied_ago_s",
+        "_body",
         "_context",
-        "_deadline_s",
-        "_held_until_s",
         "_open",
-        "_program_id",
         "_request",
         "_signal",
+        "_wait_s",
+        "deadline_s",
+        "held_until_s",
+        "is_first",
+        "lease",
+        "problem",
+        "program_id",
         "programs",
         "session_id",
         "stream",
     )
 
-    def __init__(self, context: ApiContext, request: ApiRequest, program_id: str) -> None:
+    def __init__(
+        self,
+        context: ApiContext,
+        request: ApiRequest,
+        program_id: str,
+        stream: ProgramStream | None = None,
+    ) -> None:
         """Raises UnavailableError while the node starts or stops."""
         query, path = request.query, request.path
         assert isinstance(query, FollowQuery), "parsed as the operation declares"
@@ -67,26 +84,67 @@ class Poll:
         self.session_id = session_id_of(
             request.caller, path["namespace"], path["group"], program_id
         )
-        wait_s = seconds_of(query.wait or "0")
-        request.give_time(int(wait_s * 1000) + limits.HTTP_REQUEST_MS)
-        self._deadline_s = asyncio.get_running_loop().time() + wait_s
-        if wait_s >= _ALIGNED_FROM_S:
-            self._deadline_s -= self._deadline_s % _TICK_S
-        self._held_until_s = math.inf
-        """When to send the additions that are being held back."""
+        self._wait_s = seconds_of(query.wait or "0")
+        request.give_time(int(self._wait_s * 1000) + limits.HTTP_REQUEST_MS)
         self._context = context
         self._request = request
-        self._program_id = program_id
-        self.stream: ProgramStream | None = request.scope.get(STREAM)
-        self._signal = Signal() if self.stream is None else self.stream.signal
+        self.program_id = program_id
+        self.stream = stream
+        self._signal = stream or Signal()
         self._open: tuple[PollingSubscriber, ...] = ()
+        self.lease: PolledLease | None = None
+        self.is_first = False
+        """Whether the node did not know the program before this poll."""
+        self.begin(request.body)
+
+    def begin(self, body: object, applied_ago_s: float = 0.0) -> None:
+        """Begin a poll with this body. The program has applied what it confirms so long ago."""
+        self._body, self._applied_ago_s = body, applied_ago_s
+        self.deadline_s = asyncio.get_running_loop().time() + self._wait_s
+        if self._wait_s >= _ALIGNED_FROM_S:
+            self.deadline_s -= self.deadline_s % _TICK_S
+        self.held_until_s = math.inf
+        """When to send the additions that are being held back."""
+        self.problem: SsGovernError | None = None
+        """Why the program could not have its items at the last attempt."""
         absences = self.programs.applied.absences
         if self.session_id in absences:
-            topics = requested_by(request.body, self.key_of(""))
+            topics = requested_by(body, self.key_of(""))
             if topics is not None and not (topics.services or topics.items):
                 absences.forget(self.session_id)
 
     # --- the program -----------------------------------------------------------------------
+
+    @property
+    def program(self) -> Program | None:
+        """The program, if the node serves it."""
+        return self.programs.find(self.session_id)
+
+    @property
+    def caller(self) -> Principal | None:
+        """The user or token that polls."""
+        principal: Principal | None = self._request.scope.get(WHO)
+        return principal
+
+    @property
+    def lacks_items(self) -> bool:
+        """Whether the program has asked for items that the node cannot give it."""
+        program = self.program
+        items = None if program is None else program.joint_items
+        return self.problem is not None or (items is not None and not items.is_loaded)
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether a wait needs to know which lists the program has applied."""
+        program = self.program
+        return program is not None and program.services is not None and program.services.is_awaited
+
+    def reporting(self) -> bytes:
+        """Return the tag of the program's report settings; empty if it is unknown."""
+        program = self.program
+        if program is None or program.services is None:
+            return b""
+        return self.programs.reporting.tag_of(program.services.own)
 
     def check_fitness(self) -> None:
         """Raise UnavailableError if the program should poll another node."""
@@ -104,7 +162,7 @@ class Poll:
             check_name("namespace", self._request.path["namespace"])
             check_name("group", self._request.path["group"])
         is_admitted = self._request.scope.get("extensions", {}).get(ADMITTED_EXTENSION)
-        until_s = None if is_admitted else self._deadline_s
+        until_s = None if is_admitted else self.deadline_s
         try:
             return await self.programs.admit(self.session_id, self._request.caller, until_s)
         except OverloadedError as error:
@@ -113,7 +171,7 @@ class Poll:
 
     def _note_refusal(self, cause: Cause) -> None:
         """Let waits count the program, which keeps using what it has."""
-        if (topics := requested_by(self._request.body, self.key_of(""))) is not None:
+        if (topics := requested_by(self._body, self.key_of(""))) is not None:
             name = topics.program.encode()[: limits.CLIENT_NAME_BYTES_MAX].decode(errors="ignore")
             who = SubscriberIdentity(self.session_id, name, self._address())
             now_s = asyncio.get_running_loop().time()
@@ -129,7 +187,7 @@ class Poll:
             program, self.key_of(""), self._address()
         )
         try:
-            services.update(state, self._program_id, self._problem_of)
+            services.update(state, self.program_id, self._problem_of)
         except SsGovernError as error:
             if isinstance(error, OverloadedError):
                 self._note_refusal("full")
@@ -150,7 +208,7 @@ class Poll:
         """Give a program the items that the poll names. Raises if it may not follow one."""
         items = program.items or self.programs.items_of(program, self.key_of(""), self._address())
         try:
-            items.update(state, self._program_id, self._reader())
+            items.update(state, self.program_id, self._reader())
         except SsGovernError as error:
             if isinstance(error, OverloadedError):
                 self._note_refusal("full")
@@ -162,7 +220,7 @@ class Poll:
 
     def open(self, *subscribers: PollingSubscriber | None) -> None:
         """Become the latest poll of some subscriptions, which ends the one before."""
-        self._open = tuple(filter(None, subscribers))
+        self._open, self._body = tuple(filter(None, subscribers)), None
         for each in self._open:
             each.wake_poll()
             each.poll = self._signal
@@ -173,26 +231,26 @@ class Poll:
         for each in self._open:
             if each.poll is self._signal:
                 each.poll, each.polled_s = None, asyncio.get_running_loop().time()
+        self._open = ()
 
     @property
     def is_latest(self) -> bool:
         """Whether no later poll has come, and the node still serves the program."""
-        if self.stream is not None and self.stream.has_newer:
-            return False
         return all(each.poll is self._signal for each in self._open)
 
     async def wait(self) -> bool:
         """Wait for news. Return False if the poll must end without looking for more."""
+        assert isinstance(self._signal, Signal), "a stream is woken without a task"
         now_s = asyncio.get_running_loop().time()
-        if self._deadline_s <= now_s:
+        if self.deadline_s <= now_s:
             return False
         fitness = self._context.backend.fitness
         was_sending_away = fitness.sends_away
-        is_woken = await self._signal.wait(min(self._deadline_s, self._held_until_s) - now_s)
+        is_woken = await self._signal.wait(min(self.deadline_s, self.held_until_s) - now_s)
         self._signal.clear()
         if fitness.sends_away and not was_sending_away:
             return False
-        return (is_woken or self._held_until_s < self._deadline_s) and self.is_latest
+        return (is_woken or self.held_until_s < self.deadline_s) and self.is_latest
 
     # --- changes ---------------------------------------------------------------------------
 
@@ -204,10 +262,10 @@ class Poll:
         if not services.is_due:
             return []
         merge_s, latest_s = self.programs.batching(
-            self._deadline_s - _TICK_S, is_stream=self.stream is not None
+            self.deadline_s - _TICK_S, is_stream=self.stream is not None
         )
         changed = services.changes(merge_s, latest_s, as_deltas=as_deltas)
-        self._held_until_s = services.held_until_s
+        self.held_until_s = services.held_until_s
         self._note_progress(services, is_behind=services.is_due)
         return changed
 
@@ -226,7 +284,7 @@ class Poll:
         self._note_progress(items, is_behind=items.is_behind)
         return changed
 
-    async def with_secrets(self, changed: list[bytes | Secret]) -> list[bytes]:
+    async def with_secrets(self, changed: Sequence[bytes | Secret]) -> list[bytes]:
         """Return items as JSON, reading the secret ones with the caller's rights."""
         return [e if isinstance(e, bytes) else await e.read(self._reader()) for e in changed]
 
@@ -235,10 +293,11 @@ class Poll:
         applied.on_relayed_progress(subscriber)
         if since_s is not None and not is_behind:
             subscriber.lagging_since_s = None
-            applied.on_delay(asyncio.get_running_loop().time() - since_s)
+            applied_s = asyncio.get_running_loop().time() - self._applied_ago_s
+            applied.on_delay(max(0.0, applied_s - since_s))
 
     def _reader(self) -> ItemsFor:
-        return ItemsFor.request(self._context, self._request.scope)
+        return ItemsFor(self._context.backend, actor_of(self._context.access, self._request.scope))
 
     def _address(self) -> str:
         client = self._request.scope.get("client")
@@ -246,7 +305,7 @@ class Poll:
 
     def _problem_of(self, key: ServiceKey, is_own: bool) -> str:
         """Return why one service cannot be followed, which must not stop the others."""
-        access, principal = self._context.access, self._request.scope.get(WHO)
+        access, principal = self._context.access, self.caller
         try:
             valid_key(*key)
             check_service(key.service)

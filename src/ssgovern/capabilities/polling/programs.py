@@ -37,7 +37,6 @@ _MOVED_S = CONFIRM_S + 0.2
 _MERGE_S, _OVERLOADED_MERGE_S = 0.8, 15.0
 _CALM_AFTER_S = 5.0
 _SWEEP_S = 1.0
-_SWEEPS_FOR_SETTINGS = 5
 
 
 def session_id_of(caller: str, namespace: str, group: str, program_id: str) -> SessionId:
@@ -72,6 +71,11 @@ class Program:
         """Whether `items` belongs to `pollAll`, and not to a `pollItems` of its own."""
         self.items_problem: SsGovernError | None = None
 
+    @property
+    def joint_items(self) -> ItemsFollower | None:
+        """The items that `pollAll` carries."""
+        return self.items if self.has_joint_items else None
+
     def __repr__(self) -> str:
         return f"<Program serial={self.serial} {self.services!r} {self.items!r}>"
 
@@ -93,7 +97,7 @@ class Programs:
         self.renewals = Renewals(backend, context.access, start)
         share = context.config.protection.share
         self.streams = StreamLeases(self.renewals, context.loads.hold, backend.fitness, share)
-        self.reporting = ReportSettings(backend, self.copies, start)
+        self.reporting = ReportSettings(backend, self.copies)
         self.moves = Moves(context.loads, self.cluster, start)
         self.dismissals = Dismissals(backend.fitness)
         self.rights_revision = 0
@@ -104,11 +108,15 @@ class Programs:
         self._wakeups = Wakeups()
         self._programs: dict[SessionId, Program] = {}
         self.applied.relay.append(self.copies)
+        self._oldest_poll_s = -math.inf
+        """No program without an open poll has ended its last one earlier."""
         self._unfit_since_s: float | None = None
         backend.fitness.listeners[self._on_unfit] = None
         context.access.listeners.append(self._on_rights)
         start(self._sweep())
+        start(self.reporting.run())
         start(self.streams.watch())
+        start(self.streams.renew())
         start(self.moves.rebalance())
 
     def batching(self, poll_ends_s: float, *, is_stream: bool) -> tuple[float, float]:
@@ -116,7 +124,7 @@ class Programs:
 
         Each answer costs a request with the program's state, which is most of what a starting fleet
         costs its node. In an overload, that would leave no time for the programs that still wait.
-        A stream's acknowledgement is cheap, so its additions are batched only in an overload.
+        A stream's push is cheap, so its additions are batched only in an overload.
         """
         if self._wakeups.loop.time() - self._admission.behind_s < _CALM_AFTER_S:
             return _OVERLOADED_MERGE_S, math.inf
@@ -197,8 +205,7 @@ class Programs:
         for session_id, serial in moved:
             program = self._programs.get(session_id)
             if program is not None and 0 < program.serial < serial:
-                items = program.items if program.has_joint_items else None
-                self.end(program, program.services, items)
+                self.end(program, program.services, program.joint_items)
 
     def _on_unfit(self) -> None:
         """End the open polls at once, because the cluster's waits no longer ask this node."""
@@ -213,14 +220,16 @@ class Programs:
 
     async def _sweep(self) -> None:
         while True:
-            for _ in range(_SWEEPS_FOR_SETTINGS):
-                await asyncio.sleep(_SWEEP_S)
-                self._end_absent(now_s := self._wakeups.loop.time())
-            self.reporting.sweep(now_s)
+            await asyncio.sleep(_SWEEP_S)
+            self._end_absent(self._wakeups.loop.time())
 
     def _end_absent(self, now_s: float) -> None:
         before_s = now_s - ABSENT_S
-        for each in [e for e in self.copies.everyone if e.poll is None and e.polled_s < before_s]:
+        if before_s < self._oldest_poll_s:
+            return
+        waiting = [subscriber for subscriber in self.copies.everyone if subscriber.poll is None]
+        self._oldest_poll_s = min((subscriber.polled_s for subscriber in waiting), default=now_s)
+        for each in [subscriber for subscriber in waiting if subscriber.polled_s < before_s]:
             # The poll of a running program may be waiting for an overloaded node.
             if not self._hold.postpones((before_s - each.polled_s) * 1000.0, ABSENT_S * 1000.0):
                 self.end(self._programs[each.who.session_id], each)

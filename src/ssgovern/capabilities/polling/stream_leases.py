@@ -3,7 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Collection
+from itertools import batched
+from typing import cast
 
 from ssgovern.capabilities.polling.leases import PolledLease, Renewals
 from ssgovern.capabilities.polling.liveness import TICK_MS, Heartbeats, Liveness
@@ -11,30 +15,35 @@ from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.sdk.client.registering.registrar import StreamGrant
 from ssgovern.server.service.access import Principal
 from ssgovern.server.service.fitness import Fitness
-from ssgovern.transport.signal import Signal
 
-STREAM = "ssgovern.stream"
-"""The key of the `ProgramStream` in the ASGI scope of a poll that came through one."""
-_RENEWAL_GAP_MS_MIN = 500
-"""Acknowledgements that follow each other more closely renew nothing."""
+_REVIEWS_AT_ONCE = 512
 
 
-class ProgramStream(Heartbeats):
+class ProgramStream(Heartbeats, ABC):
     """The part of a stream that its polls and the watch over its program use."""
 
-    __slots__ = ("caller", "close", "has_newer", "lease", "renewed_ms", "serial", "signal")
+    __slots__ = ("caller", "due_ms", "lease", "renewal_ms", "serial")
 
-    def __init__(self, now_ms: float, timeout_ms: float, close: Callable[[], None]) -> None:
+    def __init__(self, now_ms: float, timeout_ms: float, renewal_ms: float) -> None:
         super().__init__(now_ms, timeout_ms)
-        self.close = close
-        self.signal = Signal()
-        """Wakes the stream's open poll, or its wait for the next one."""
-        self.has_newer = False
-        """Whether a later poll has arrived than the open one."""
+        self.renewal_ms = renewal_ms
+        """The time between two renewals of the program's lease."""
+        self.due_ms = now_ms - now_ms % renewal_ms + renewal_ms
         self.lease: PolledLease | None = None
         self.caller: Principal | None = None
         self.serial = 0
-        self.renewed_ms = now_ms
+
+    @abstractmethod
+    def set(self) -> None:
+        """Look for news for the open poll."""
+
+    @abstractmethod
+    def review(self, now_ms: float) -> bool:
+        """Check what can change without an event. Return whether a poll is still open."""
+
+    @abstractmethod
+    def close(self) -> None:
+        """End the connection."""
 
 
 class StreamLeases:
@@ -47,10 +56,16 @@ class StreamLeases:
         self._fitness = fitness
         self._loop = asyncio.get_running_loop()
         self.liveness = Liveness(hold, mass_share, self.now_ms())
+        self._first_due_ms = math.inf
 
     def now_ms(self) -> float:
         """Return the time on the clock of the streams."""
         return self._loop.time() * 1000.0
+
+    def add(self, stream: ProgramStream) -> None:
+        """Start watching a stream."""
+        self.liveness.on_opened(stream)
+        self._first_due_ms = min(self._first_due_ms, stream.due_ms)
 
     def keep(
         self,
@@ -59,14 +74,36 @@ class StreamLeases:
         caller: Principal | None,
         serial: int,
     ) -> None:
-        """Note the lease that a stream's poll names, and renew it."""
-        now_ms, is_new = self.now_ms(), lease is not stream.lease
+        """Note the lease that a stream's poll names. A new one is renewed at once."""
+        is_new = lease is not stream.lease
         stream.lease, stream.caller, stream.serial = lease, caller, serial
-        if lease is not None and (is_new or now_ms - stream.renewed_ms >= _RENEWAL_GAP_MS_MIN):
-            stream.renewed_ms = now_ms
+        if is_new:
+            self._renew(stream, self.now_ms())
+
+    def _renew(self, stream: ProgramStream, now_ms: float) -> None:
+        if (lease := stream.lease) is not None:
             # A silent program may have another stream by now, of which a new primary knows nothing.
-            claimed = 0 if stream.silence(now_ms).is_late else serial
-            self._renewals.add(lease, caller, StreamGrant(lease.grant.secret, serial=claimed))
+            is_silent = now_ms - stream.heard_ms > stream.late_after_ms
+            grant = StreamGrant(lease.grant.secret, serial=0 if is_silent else stream.serial)
+            self._renewals.add(lease, stream.caller, grant)
+
+    async def renew(self) -> None:
+        """Renew the leases of the streams with an open poll, until cancelled."""
+        streams = cast("Collection[ProgramStream]", self.liveness.streams())
+        while True:
+            await asyncio.sleep(TICK_MS / 1000.0)
+            now_ms = self.now_ms()
+            if now_ms < self._first_due_ms:
+                continue
+            due = [stream for stream in streams if stream.due_ms <= now_ms]
+            for some in batched(due, _REVIEWS_AT_ONCE, strict=False):
+                for stream in some:
+                    if stream.review(now_ms):
+                        self._renew(stream, now_ms)
+                        # All are due at the same times, so that they share their requests.
+                        stream.due_ms = now_ms - now_ms % stream.renewal_ms + stream.renewal_ms
+                await asyncio.sleep(0)
+            self._first_due_ms = min((stream.due_ms for stream in streams), default=math.inf)
 
     async def watch(self) -> None:
         """End the streams of dead programs and release their leases, until cancelled."""

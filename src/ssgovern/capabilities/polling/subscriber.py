@@ -5,17 +5,25 @@ from __future__ import annotations
 import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Collection
+from contextvars import Context
 from itertools import islice
+from typing import Protocol
 
 from ssgovern import limits
 from ssgovern.model import ServiceKey
 from ssgovern.model.hosts import address_in, without_brackets
 from ssgovern.server.service.receiver import SubscriberIdentity
 from ssgovern.server.service.relayed import Confirmation
-from ssgovern.transport.signal import Signal
 
 _WOKEN_AT_ONCE = 128
 """Each woken poll costs a response and a new request, in the next turns of the event loop."""
+
+
+class Waker(Protocol):
+    """An open poll."""
+
+    def set(self) -> None:
+        """Make it look for news."""
 
 
 class Wakeups:
@@ -23,20 +31,23 @@ class Wakeups:
 
     def __init__(self) -> None:
         self.loop = asyncio.get_running_loop()
-        self._due: dict[Signal, None] = {}
+        self._context = Context()
+        self._due: dict[Waker, None] = {}
 
-    def add(self, poll: Signal) -> None:
+    def add(self, poll: Waker) -> None:
         """Wake a poll soon."""
         if not self._due:
-            self.loop.call_soon(self._wake_some)
+            self.loop.call_soon(self._wake_some, context=self._context)
         self._due[poll] = None
 
     def _wake_some(self) -> None:
-        for poll in list(islice(self._due, _WOKEN_AT_ONCE)):
+        polls = list(islice(self._due, _WOKEN_AT_ONCE))
+        for poll in polls:
             del self._due[poll]
-            poll.set()
         if self._due:
             self.loop.call_soon(self._wake_some)
+        for poll in polls:
+            poll.set()
 
 
 class PollingSubscriber(ABC):
@@ -49,7 +60,7 @@ class PollingSubscriber(ABC):
 
     def __init__(self, who: SubscriberIdentity, wakeups: Wakeups) -> None:
         self.who = who
-        self.poll: Signal | None = None
+        self.poll: Waker | None = None
         """Wakes the open poll. Only the latest poll counts as open."""
         self.polled_s = wakeups.loop.time()
         """When the last poll ended."""

@@ -101,6 +101,7 @@ async def open_http(node: Node, whole: ServerConfig, runtime: Runtime) -> HttpPo
         front.body_bytes_max,
         PortGate(node.admission, "the HTTP port"),
         priority_of=priority_at_node,
+        has_real_sockets=node.has_real_sockets,
     )
     front.context.watches.fit_into(server.bounds.connections_max)
     tls = node.tls

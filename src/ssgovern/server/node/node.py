@@ -222,7 +222,7 @@ class Node:
         self._open_http = open_http if config.http.port else None
         self._serve_protocols = serve_protocols
         self._may_start_processes = may_start_processes
-        self._has_real_sockets = has_real_sockets
+        self.has_real_sockets = has_real_sockets
         self.is_supervised = is_supervised
         self.protocol_responses: dict[str, Mapping[str, int]] = {}
         """For each protocol of another registry, the number of responses by outcome."""
@@ -520,7 +520,7 @@ class Node:
             status=self.status,
             end_refused=self._session_driver,
             is_backlogged=lambda: self.host.is_backlogged(),
-            has_real_sockets=self._has_real_sockets,
+            has_real_sockets=self.has_real_sockets,
             wake_push=self._push_driver.wake,
             offloader=Offloader(self._runtime, self.cluster_client),
             connections_max=config.limits.connections_max,

@@ -8,6 +8,8 @@ from support.foreign import ADMIN, GUARDED
 from support.pollers import Poller, ask, until, with_polled_cluster
 from support.streamers import Socket, Streamer
 
+from ssgovern.capabilities.configuration.guards import REVEAL
+from ssgovern.model import ServiceKey
 from ssgovern.sdk.client.operating.access import AccessAdministration
 from ssgovern.server.api.http.websocket import MESSAGE_BYTES_MAX
 
@@ -28,14 +30,77 @@ def test_only_changes_are_sent_and_additions_at_once():
             began_s = loop.time()
             await until(lambda port=port: len(web.ids("orders")) == port)
             assert loop.time() - began_s < 0.1
-        [service] = web.answers[-1]["services"]
+        [service] = web.pushes[-1]["services"]
         assert [instance["id"] for instance in service["instances"]] == ["h:3"]
+        await asyncio.sleep(1)
         assert [it["service"] for it in web.sent[-1]["changes"]["services"]] == ["orders"]
         await admin.configuration.publish("a.txt", "new")
         assert (await admin.configuration.wait_applied("a.txt", timeout=5)).subscribers == 1
         assert web.items["a.txt"]["content"] == "new"
 
     with_polled_cluster(body)
+
+
+def test_a_wait_need_not_wait_for_the_heartbeat_that_confirms_a_push():
+    async def body(cluster):
+        admin, loop = cluster.admin, asyncio.get_running_loop()
+        await admin.register("orders", host="h", port=1)
+        web = Streamer("web", 1, "orders")
+        cluster.start(web)
+        await web.ready()
+        await asyncio.sleep(10)
+        await admin.register("orders", host="h", port=2)
+        position = admin._watches._acknowledged.of(ServiceKey("default", "default", "orders"))
+        await until(lambda: web.pushes)
+        began_s = loop.time()
+        delivery = await admin.await_applied("orders", position)
+        assert (delivery.complete, delivery.subscribers) == (True, 1)
+        assert loop.time() - began_s < 0.5
+
+    with_polled_cluster(body)
+
+
+def test_pushes_that_cross_their_confirmations_lose_nothing():
+    """A service grows without a pause, and a drain in the middle of that still ends."""
+
+    async def body(cluster):
+        admin = cluster.admin
+        await admin.register("orders", host="h", port=1)
+        web = Streamer("web", 1, "orders")
+        cluster.start(web)
+        await web.ready()
+        await asyncio.sleep(10)
+
+        async def grow():
+            for port in range(2, 301):
+                await admin.register("orders", host="h", port=port)
+                await asyncio.sleep(0.001 * (port % 97))
+
+        growing = cluster.tasks.create_task(grow())
+        await asyncio.sleep(5)
+        assert (await admin.drain("orders", "h:1")).complete
+        assert "h:1" not in web.ids("orders")
+        assert not growing.done()
+        await growing
+        await until(lambda: len(web.ids("orders")) == 299)
+        assert len(web.sent) < len(web.pushes) / 4
+
+    with_polled_cluster(body)
+
+
+def test_the_read_of_a_secret_is_audited_while_the_stream_is_open():
+    async def body(cluster):
+        await AccessAdministration(cluster.admin).create_token(roles=["admin"])
+        await cluster.admin.configuration.publish("db.txt", "hunter2", secret=True)
+        web = Streamer("web", 1, items=("db.txt",), token=ADMIN.text)
+        cluster.start(web)
+        await web.ready()
+        assert web.items["db.txt"]["content"] == "hunter2"
+        page = await cluster.in_node(1, cluster.nodes[1].cluster_client.audit("", "", 100))
+        reads = [entry for entry in page.entries if entry.operation == REVEAL.operation]
+        assert ["db.txt" in entry.subject for entry in reads] == [True]
+
+    with_polled_cluster(body, settings=GUARDED | {"config.keys": "0a" * 32}, token=ADMIN.text)
 
 
 def test_a_drain_waits_for_a_stream_also_after_it_has_closed():

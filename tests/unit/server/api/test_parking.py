@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from ssgovern import limits
-from ssgovern.server.api.native.parking import Parking, is_idle_read
+from ssgovern.server.api.parking import Parking, is_idle_read
 from ssgovern.wire.frames import HEARTBEAT_PUSH, Kind, MessageType, encode_frame
 
 APPLIED = encode_frame(Kind.PUSH, MessageType.APPLIED, 0, b"body")

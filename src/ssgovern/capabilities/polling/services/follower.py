@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Hashable, Sequence
+from functools import lru_cache
+from typing import cast
 
 from ssgovern import limits
 from ssgovern.capabilities.polling.polled_topics import PolledTopics
@@ -32,6 +34,16 @@ ProblemOf = Callable[[ServiceKey, bool], str]
 """Returns why the program cannot follow a service, as its own or as a callee; empty if it can."""
 
 
+@lru_cache(maxsize=limits.NAMES_CACHED_MAX)
+def _interned(value: Hashable) -> Hashable:
+    return value
+
+
+def _shared[T: Hashable](value: T) -> T:
+    """Return one object for equal values, which thousands of programs keep."""
+    return cast("T", _interned(value))
+
+
 class _Use:
     """One service of one program."""
 
@@ -45,6 +57,7 @@ class _Use:
         "copy",
         "fault",
         "has_had_list",
+        "is_due",
         "is_switching",
         "is_urgent",
         "own",
@@ -70,11 +83,19 @@ class _Use:
         self.blamed: dict[str, int] | None = None
         """The documents that the fault concerns, each with its last accepted version."""
         self.has_had_list = self.is_switching = False
+        self.is_due = True
+        """Whether the program may lack something that has not been sent."""
         self.is_urgent = True
         """Whether the program may lack more than some further instances."""
 
+    @property
+    def latest_tag(self) -> str:
+        """The tag that the program has once it has applied all that was sent."""
+        return self.applied if self.sent is None else self.sent[0]
+
     def on_change(self, *, is_urgent: bool) -> None:
         """Wake the program, unless it is known to be woken soon enough."""
+        self.is_due = True
         self.is_urgent |= is_urgent
         if is_urgent or self.subscriber.held_until_s == math.inf:
             self.subscriber.wake()
@@ -85,7 +106,7 @@ class _Use:
             del self.copy.users[self]
         if copy is not None:
             copy.users[self] = None
-        self.copy = copy
+        self.copy, self.is_due = copy, True
 
     def confirm(self, tag: str, revision: ServiceRevision) -> None:
         """Record that the program has applied a revision."""
@@ -131,7 +152,9 @@ class ServicesFollower(PollingSubscriber):
         "_sent_s",
         "_uses",
         "_variants",
+        "has_sent_urgent",
         "held_until_s",
+        "is_awaited",
         "own",
     )
 
@@ -142,6 +165,10 @@ class ServicesFollower(PollingSubscriber):
         super().__init__(who, wakeups)
         self.held_until_s = math.inf
         """When to send the additions that `changes` has held back."""
+        self.has_sent_urgent = False
+        """Whether the last result of `changes` has more than further instances."""
+        self.is_awaited = False
+        """Whether a wait or a listing has found something unconfirmed since the last poll."""
         self.own = group
         """The program's own service. Its name is empty if the program has none."""
         self._sent_s = -math.inf
@@ -160,13 +187,15 @@ class ServicesFollower(PollingSubscriber):
         if introduction != self._introduction:
             self._introduction, self.is_due = introduction, True
             self._introduce(state, program_id, own)
+            for known in self._uses.values():
+                known.is_due = True
         before, self._uses = self._uses, {}
         try:
             for each in state.services:
-                name = each.service, each.own
+                name = _shared((each.service, each.own))
                 use = before.pop(name, None) or self._uses.get(name) or self._add(each, problem_of)
                 self._uses[name] = use
-                self._note_applied(use, each)
+                self._note_applied(use, each, has_stayed=False)
         finally:
             for use in before.values():
                 use.follow(None)
@@ -179,14 +208,17 @@ class ServicesFollower(PollingSubscriber):
                 if len(self._uses) >= SERVICES_MAX:
                     reason = f"a program follows at most {SERVICES_MAX} services"
                     raise LimitExceededError(reason, field="services", limit=SERVICES_MAX)
-                self._uses[name] = self._add(followed, problem_of)
-            self._note_applied(self._uses[name], followed)
+                self._uses[_shared(name)] = self._add(followed, problem_of)
+            self._note_applied(self._uses[name], followed, has_stayed=True)
 
-    def _note_applied(self, use: _Use, followed: FollowedAsk) -> None:
+    def _note_applied(self, use: _Use, followed: FollowedAsk, *, has_stayed: bool) -> None:
+        """A program that `has_stayed` at this node may name a push before the last one."""
         if use.applied != followed.applied:
             use.applied, self.is_due = followed.applied, True
-            is_ours = not use.applied or (use.sent and use.sent[0] == use.applied)
+            is_sent = use.sent is not None and use.sent[0] == use.applied
+            is_ours = is_sent or not use.applied or (has_stayed and use.sent is not None)
             use.brought_s = None if is_ours else self._wakeups.loop.time()
+            use.is_due |= not is_sent
         use.fault = followed.fault
 
     def check_rights(self, problem_of: ProblemOf) -> None:
@@ -195,12 +227,15 @@ class ServicesFollower(PollingSubscriber):
             self._authorize(use, service, problem_of)
 
     def on_poll(self) -> None:
+        self.is_awaited = False
         for use in self._uses.values() if self.is_due else ():
-            sent, use.sent = use.sent, None
-            if sent is not None and sent[0] == use.applied:
+            if (sent := use.sent) is None:
+                continue
+            use.sent = None
+            if sent[0] == use.applied:
                 use.confirm(*sent)
-            elif sent is not None:
-                use.is_urgent = True
+            else:
+                use.is_due = use.is_urgent = True
 
     def changes(self, merge_s: float, latest_s: float, *, as_deltas: bool) -> list[bytes]:
         """Return the services that the program lacks, and confirm the others.
@@ -211,25 +246,29 @@ class ServicesFollower(PollingSubscriber):
         lacking: list[tuple[_Use, ServiceRendering, ServiceRevision]] = []
         self.is_due, self.held_until_s = False, math.inf
         for use in self._uses.values():
+            self.is_due |= use.sent is not None
+            if not use.is_due:
+                continue
             if use.refusal is not None:
                 found += [use.refusal.whole] if use.refusal.tag != use.applied else []
             elif (newest := self._step(use)) is None:
                 self.is_due = True
-            elif newest[0].tag != use.applied:
+            elif newest[0].tag != use.latest_tag:
                 lacking.append((use, *newest))
             else:
-                use.is_urgent = False
+                # The confirmation of what was sent may have a later position by now.
+                use.is_due, use.is_urgent = use.sent is not None, False
         if not (found or lacking):
             return []
         self.is_due, now_s = True, self._wakeups.loop.time()
-        is_urgent = found or any(use.is_urgent for use, _, _ in lacking)
+        is_urgent = bool(found) or any(use.is_urgent for use, _, _ in lacking)
         if not is_urgent and now_s + 0.001 < (until_s := min(self._sent_s + merge_s, latest_s)):
             self.held_until_s = until_s
             return []
-        self._sent_s = now_s
+        self._sent_s, self.has_sent_urgent = now_s, is_urgent
         for use, rendering, revision in lacking:
-            use.sent, use.is_urgent = (rendering.tag, revision), False
-            found.append(rendering.since(use.applied) if as_deltas else rendering.whole)
+            found.append(rendering.since(use.latest_tag) if as_deltas else rendering.whole)
+            use.sent, use.is_due, use.is_urgent = (rendering.tag, revision), False, False
         return found
 
     # --- PollingSubscriber -----------------------------------------------------------------
@@ -241,6 +280,9 @@ class ServicesFollower(PollingSubscriber):
         uses = self._uses_of(topic)
         for use in uses:
             self._step(use)
+            self.is_awaited |= use.is_due or use.sent is not None
+            if use.sent is not None:
+                self.wake_poll()
         found = (use.confirmation(topic) for use in uses)
         return min(found, key=lambda each: (each.position, not each.usage.rejection), default=None)
 
@@ -256,7 +298,7 @@ class ServicesFollower(PollingSubscriber):
         self.own = self._group._replace(service=own)
         zone = labels.get("zone", "")
         self._identity = AudienceIdentity(state.host or program_id, (state.name,), zone, labels)
-        self._variants = Variant.of(features, own=False), Variant.of(features, own=True)
+        self._variants = _shared((Variant.of(features, own=False), Variant.of(features, own=True)))
         reported = " ".join(reported_by_poller(features, serves=own))
         self.introduce(state.name, state.host, reported[: limits.RULE_FEATURES_CHARS_MAX])
 

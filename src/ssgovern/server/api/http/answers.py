@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncGenerator, Awaitable, Callable
+from collections.abc import AsyncGenerator, Callable
 from dataclasses import dataclass
 
 from pydantic import BaseModel
 
-from ssgovern.server.api.http.websocket import Session
+from ssgovern.server.api.http.websocket import Session, WebSocketHandler
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,6 +32,6 @@ class Stream:
 
 @dataclass(frozen=True, slots=True)
 class Upgrade:
-    """Turns the connection into a WebSocket. `serve` is cancelled when the connection ends."""
+    """Turns the connection into a WebSocket. `accept` returns the WebSocket's handler."""
 
-    serve: Callable[[Session], Awaitable[None]]
+    accept: Callable[[Session], WebSocketHandler]

@@ -48,7 +48,7 @@ from ssgovern.model.session import SESSION_ID_BYTES, SESSION_SECRET_BYTES
 from ssgovern.server.api.native import replies
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.pacer import RequestPacer
-from ssgovern.server.api.native.parking import is_idle_read
+from ssgovern.server.api.parking import is_idle_read
 from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.server.service import validation
 from ssgovern.server.service.access import INTERNAL, Access, Principal

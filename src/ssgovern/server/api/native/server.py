@@ -43,9 +43,9 @@ from ssgovern.server.api.native.gate import native_gate
 from ssgovern.server.api.native.map_followers import MapFollowers
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.pacer import RequestPacer
-from ssgovern.server.api.native.parking import Parking
 from ssgovern.server.api.native.peer import PeerAcceptor
 from ssgovern.server.api.native.replies import RetryEnd
+from ssgovern.server.api.parking import Parking
 from ssgovern.server.api.read_queue import ReadQueue
 from ssgovern.server.components import NodeComponents
 from ssgovern.server.service.access import TO_READ, TOKEN, Access, Principal

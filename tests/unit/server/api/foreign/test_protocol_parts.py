@@ -48,9 +48,9 @@ KEYS = {**GUARDED, "config.keys": "0a" * 32}
 
 
 @asynccontextmanager
-async def protocol(served: Served, followed_max: int = 100) -> AsyncIterator[ProtocolContext]:
+async def protocol(served: Served) -> AsyncIterator[ProtocolContext]:
     """Yield what the node hands to a protocol; no port of that protocol is opened."""
-    flags = {"data_dir": "unused", "eureka.port": "1", "limits.followed_max": str(followed_max)}
+    flags = {"data_dir": "unused", "eureka.port": "1"}
     config = load_config(None, {}, flags)
     async with protocols.serving(served.node, config, RealRuntime()) as contexts:
         yield contexts["eureka"]
@@ -264,7 +264,7 @@ def test_single_items_leave_room_for_groups(tmp_path: Path) -> None:
 
     async def body(served: Served) -> None:
         await served.registry.configuration.publish("other", "a")
-        async with protocol(served, followed_max=1) as context:
+        async with protocol(served) as context:
             cache, other = context.item_cache, ORDERS._replace(service="other")
             dropped: list[ServiceKey] = []
             (await cache.follow(other)).on_dropped.append(partial(dropped.append, other))
@@ -275,7 +275,7 @@ def test_single_items_leave_room_for_groups(tmp_path: Path) -> None:
             group = await cache.group("default", "default")
             assert [each.content for each in group.copy_of(other).messages()] == [b"a"]
 
-    with_protocols(tmp_path, "", body)
+    with_protocols(tmp_path, "", body, {"limits.followed_max": "1"})
 
 
 def test_the_right_to_publish_a_switch_suffices_to_set_it(tmp_path: Path) -> None:

@@ -49,7 +49,7 @@ from ssgovern.server.api.http.port.auth import (
 )
 from ssgovern.server.api.http.port.proxies import ProxySettings, is_of_browser, may_be_of_anybody
 from ssgovern.server.api.http.port.routing import Routes
-from ssgovern.server.api.http.port.subrequests import subrequest
+from ssgovern.server.api.http.port.subrequests import keep_caller_only, subrequest
 from ssgovern.server.api.http.problems import PROBLEM_MEDIA_TYPE, STATUSES, RefusedError, refusal
 from ssgovern.server.api.http.reference import REFERENCE_PATH, reference_page, reference_policy
 from ssgovern.server.api.http.request import ApiRequest
@@ -111,8 +111,10 @@ class HttpApp:
         self._gate = gate
         self.context = ApiContext(backend, None if gate is None else gate.access)
         self._listeners = Listeners()
+        self._websockets: dict[WebSocket, Callable[[], None]] = {}
+        """The open ones, each with the check of its caller."""
         if gate is not None:
-            gate.listeners.append(self._listeners.recheck)
+            gate.listeners += self._listeners.recheck, self._recheck_websockets
         self.answers = dict.fromkeys((2, 3, 4, 5), 0)
         """Response counts, by the first digit of the status code."""
         self._routes: Routes[Operation | Page] = Routes()
@@ -286,7 +288,7 @@ class HttpApp:
         def check() -> None:
             """Raise if the caller is no longer authenticated or authorised."""
             if gate is not None:
-                gate.check(gate.who(headers), target, request)
+                gate.check(gate.who(request.headers), target, request)
 
         if query.waits:
             async with self._listeners.listening(check, scope):
@@ -299,7 +301,7 @@ class HttpApp:
         if isinstance(answer, Stream):
             await self._stream(answer, scope, send, check)
         elif isinstance(answer, Upgrade):
-            await self._upgrade(answer, request, check)
+            self._upgrade(answer, request, check)
         else:
             await _send_document(send, target, answer, headers)
 
@@ -324,22 +326,26 @@ class HttpApp:
             await stream.events.aclose()
         await send({"type": "http.response.body", "body": last, "more_body": False})
 
-    async def _upgrade(
-        self, upgrade: Upgrade, request: ApiRequest, check: Callable[[], None]
-    ) -> None:
-        """Serve a WebSocket until the client disconnects or loses permission."""
+    def _upgrade(self, upgrade: Upgrade, request: ApiRequest, check: Callable[[], None]) -> None:
+        """Begin a WebSocket, which lasts until the client disconnects or loses permission."""
         # A browser lets any page open a WebSocket, and sends the user's cookie with it.
         self._outside.check_origin(request.headers)
-        extensions = request.scope["extensions"]
-        socket: WebSocket = extensions[reading.UPGRADE_EXTENSION]()
-        try:
-            async with self._listeners.listening(check, request.scope):
-                await upgrade.serve(Session(socket, check, partial(subrequest, self, request)))
-        except SsGovernError as error:
-            socket.close(error)
-        finally:
-            socket.close()
-            extensions[reading.CLOSE_EXTENSION]()
+        socket: WebSocket = request.scope["extensions"][reading.UPGRADE_EXTENSION]()
+        keep_caller_only(request)
+        self._websockets[socket], socket.on_lost = check, self._websockets.pop
+        forward, audit = partial(subrequest, self, request), partial(self._audit, request.scope)
+        socket.start(upgrade.accept(Session(socket, check, forward, audit)))
+
+    def _audit(self, scope: Scope) -> None:
+        if self._gate is not None:
+            self._gate.note(scope, scope["raw_path"].decode("ascii"), 200, None)
+
+    def _recheck_websockets(self) -> None:
+        for socket, check in list(self._websockets.items()):
+            try:
+                check()
+            except SsGovernError as error:
+                socket.close(error)
 
     def _check_host(self, headers: Mapping[str, str]) -> None:
         named = headers.get("host")

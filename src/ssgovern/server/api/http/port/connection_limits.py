@@ -17,7 +17,7 @@ from itertools import islice
 from ssgovern.transport.shares import Shares
 
 
-class ConnectionTable[T]:
+class ConnectionTable[T, U = object]:
     """Tracks the state of each connection of one port, and selects connections to evict."""
 
     def __init__(self, connections_max: int, spare: int) -> None:
@@ -30,6 +30,8 @@ class ConnectionTable[T]:
         self.busy: dict[T, str] = {}
         """Maps each busy connection to the client address that it counts against."""
         self.leaving: dict[T, None] = {}
+        self.upgraded: dict[U, str] = {}
+        """Like `busy`, for the connections that have become WebSockets."""
         self._addresses: dict[T, str] = {}
         self._idle_at: dict[str, dict[T, None]] = {}
         self._shares: Shares[str] = Shares(connections_max)
@@ -45,10 +47,10 @@ class ConnectionTable[T]:
 
     @property
     def _staying(self) -> int:
-        return len(self.idle) + len(self.receiving) + len(self.busy)
+        return len(self.idle) + len(self.receiving) + len(self.busy) + len(self.upgraded)
 
     def all(self) -> list[T]:
-        """Return every connection."""
+        """Return every connection but the upgraded ones."""
         return [*self.idle, *self.receiving, *self.busy, *self.leaving]
 
     def is_at_work(self, connection: T) -> bool:
@@ -86,6 +88,15 @@ class ConnectionTable[T]:
         if self.is_at_work(connection):
             self._unlist(connection)
             self._rest(connection)
+
+    def on_upgraded(self, connection: T, successor: U) -> None:
+        """Let another object take the place of a busy connection."""
+        self.upgraded[successor] = self.busy.pop(connection)
+        del self._addresses[connection]
+
+    def on_upgraded_closed(self, successor: U) -> None:
+        """Remove a closed connection that was upgraded."""
+        self._shares.release(self.upgraded.pop(successor))
 
     def on_closed(self, connection: T) -> None:
         """Remove a closed connection."""

@@ -38,6 +38,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model.hosts import counted_as
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.server.api.http.cancellation import ListenerLeft
 from ssgovern.server.api.http.port.connection_limits import ConnectionTable
 from ssgovern.server.api.http.port.priorities import HttpPriorities
 from ssgovern.server.api.http.port.proxies import ProxySettings
@@ -53,7 +54,7 @@ from ssgovern.server.api.http.request import (
     UPGRADE_EXTENSION,
 )
 from ssgovern.server.api.http.sse import not_now
-from ssgovern.server.api.http.websocket import WebSocket
+from ssgovern.server.api.http.websocket import WebSocket, WebSockets
 from ssgovern.transport.admission import PortGate, Refusal
 from ssgovern.transport.descriptors import Descriptors
 from ssgovern.transport.http2 import PREFACE
@@ -114,6 +115,8 @@ class HttpServer:
         gate: PortGate | None = None,
         wrap: Callable[[asyncio.Protocol], asyncio.Protocol] = lambda protocol: protocol,
         priority_of: Callable[[bytes], Priority] | None = None,
+        *,
+        has_real_sockets: bool = False,
     ) -> None:
         """`body_bytes_max(method, path)` may allow a route larger bodies than the default.
 
@@ -121,9 +124,10 @@ class HttpServer:
         `priority_of(request)`, the `gate` orders its connections, and refuses them with a 503.
         """
         self.bounds = bounds or Bounds()
-        self.room: ConnectionTable[HttpConnection] = ConnectionTable(
+        self.room: ConnectionTable[HttpConnection, WebSocket] = ConnectionTable(
             self.bounds.connections_max, limits.HTTP_CONNECTIONS_SPARE
         )
+        self.websockets = WebSockets(self.room.on_upgraded_closed, may_park=has_real_sockets)
         self._descriptors = descriptors or Descriptors()
         self.outside = outside or ProxySettings()
         self.body_bytes_max = body_bytes_max
@@ -200,11 +204,15 @@ class HttpServer:
             await cancelled(self._admitting)
         for connection in self.room.all():
             connection.shutdown()
+        for websocket in list(self.room.upgraded):
+            websocket.close()
         with suppress(TimeoutError):
             async with asyncio.timeout(limits.HTTP_STOP_MS / 1000.0):
                 await self._ended()
         for connection in self.room.all():
             connection.transport.abort()
+        for websocket in list(self.room.upgraded):
+            websocket.transport.abort()
         if release is not None:
             await release()
         # Wait for the tasks that were sending. Each ends when it notices that its connection is
@@ -221,6 +229,7 @@ class HttpServer:
         date = formatdate(self._wall_ms() // 1000, usegmt=True).encode()
         self._state.default_headers = [(b"date", date)]
         now_s = loop.time()
+        self.websockets.parking.measure_rate(self.websockets.reads, now_s)
         for connection in [*self.room.receiving, *self.room.busy, *self.room.leaving]:
             connection.check_deadline(now_s)
         # Idle connections are ordered by deadline, so stop at the first that is not due.
@@ -293,7 +302,7 @@ class HttpServer:
                 "http.trusted_proxies; otherwise raise limits.connections_max, and the file "
                 "descriptor limit to twice that",
                 address,
-                len(self.room.busy),
+                len(self.room.busy) + len(self.room.upgraded),
                 self.room.busy_for(address),
                 self.room.connections_max,
             )
@@ -325,7 +334,6 @@ class HttpConnection(HttpToolsProtocol):
         """Whether the current request asks for a protocol upgrade."""
         self._websocket_key = ""
         """The header Sec-WebSocket-Key, if the current request asks for a WebSocket."""
-        self._websocket: WebSocket | None = None
         self._refusal: tuple[SsGovernError, int] | None = None
         self._discarded_bytes: int | None = None
         """Bytes discarded since the connection was refused, or None if it was not refused."""
@@ -360,8 +368,6 @@ class HttpConnection(HttpToolsProtocol):
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._host.room.on_closed(self)
-        if self._websocket is not None:
-            self._websocket.on_connection_lost()
         self._hang_up()
         super().connection_lost(exc)
         # Break the reference cycles between this connection and its requests. Otherwise these
@@ -369,15 +375,7 @@ class HttpConnection(HttpToolsProtocol):
         self.pipeline.clear()
         self._forget_request()
 
-    def shutdown(self) -> None:
-        if self._websocket is not None:
-            self._websocket.close()
-        super().shutdown()
-
     def data_received(self, data: bytes) -> None:  # type: ignore[override]
-        if self._websocket is not None:
-            self._websocket.on_data(data)
-            return
         if self._discarded_bytes is not None:
             self._discarded_bytes += len(data)
             if self._discarded_bytes > limits.HTTP_LINGER_BYTES_MAX:
@@ -436,7 +434,7 @@ class HttpConnection(HttpToolsProtocol):
 
     def is_due(self, now_s: float) -> bool:
         """Return whether the connection's deadline has passed."""
-        return now_s >= self._deadline_s and self._websocket is None
+        return now_s >= self._deadline_s
 
     def check_deadline(self, now_s: float) -> None:
         """End the connection if it made no progress in time."""
@@ -564,11 +562,20 @@ class HttpConnection(HttpToolsProtocol):
         self._refuse(error, status)
 
     def _upgrade(self, key: str) -> WebSocket:
-        """Hand the connection over to a WebSocket, whose handler watches its heartbeats."""
-        self._websocket = WebSocket(self.transport, self.flow, key)
-        self.pipeline.clear()
+        """Hand the connection over to a WebSocket. Raises ListenerLeft if it has ended."""
+        if not self._is_open or self not in self._host.room.busy:
+            raise ListenerLeft
         self.flow.resume_reading()
-        return self._websocket
+        is_congested = self.flow.write_paused
+        websocket = WebSocket(self._host.websockets, self.transport, key, is_congested=is_congested)
+        self._host.room.on_upgraded(self, websocket)
+        self._hang_up()
+        self.connections.discard(self)
+        # As in `connection_lost`, which this protocol will not get.
+        self.pipeline.clear()
+        self._forget_request()
+        self.parser = None  # type: ignore[assignment]
+        return websocket
 
     def _client_address(self) -> str:
         """Return the client address under which this request is counted for the connection limits.

@@ -6,10 +6,23 @@ from collections.abc import Mapping
 
 from starlette.types import ASGIApp, Message
 
-from ssgovern.server.api.http.request import JSON_MEDIA_TYPE, ApiRequest
+from ssgovern.server.api.http.request import ADMITTED_EXTENSION, JSON_MEDIA_TYPE, WHO, ApiRequest
 
 _INHERITED = b"host", b"authorization"
+_CREDENTIALS = "authorization", "cookie"
+_KEPT = "method", "raw_path", "client", WHO
 _NAMESPACE_SEGMENTS = "/api/v1/namespaces/NAME".count("/") + 1
+
+
+def keep_caller_only(opening: ApiRequest) -> None:
+    """Free all of an upgraded request that its WebSocket does not need. A node holds thousands."""
+    scope = opening.scope
+    opening.scope = {name: scope[name] for name in _KEPT if name in scope}
+    opening.scope["headers"] = [header for header in scope["headers"] if header[0] in _INHERITED]
+    opening.scope["extensions"] = {ADMITTED_EXTENSION: scope["extensions"][ADMITTED_EXTENSION]}
+    opening.headers = {
+        name: opening.headers[name] for name in _CREDENTIALS if name in opening.headers
+    }
 
 
 async def subrequest(
@@ -30,7 +43,7 @@ async def subrequest(
         "query_string": b"",
         "client": opening.scope["client"],
         "headers": [
-            *(header for header in opening.scope["headers"] if header[0] in _INHERITED),
+            *opening.scope["headers"],
             *((name.encode(), value.encode()) for name, value in own.items()),
         ],
     }

@@ -6,14 +6,18 @@ import java.io.IOException;
 import java.time.Duration;
 import java.util.HashSet;
 import java.util.Map;
+import java.util.Optional;
 import java.util.Set;
+import java.util.concurrent.BlockingQueue;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
+import java.util.function.Consumer;
 
 /**
  * The loop of a long poll: it keeps one request open, and tries the other nodes if that fails.
@@ -85,12 +89,20 @@ public abstract class LongPoll {
     }
   }
 
-  /** Like {@link #ask}, but through a stream, whose node responds only once it has news. */
-  final Json ask(NodeStream stream, Map<String, Object> message)
+  /**
+   * Like {@link #ask}, but through a stream, whose node responds only once it has news. Until then,
+   * this thread passes the node's pushes to {@code onPush}. The node bounds their number.
+   */
+  final Json ask(NodeStream stream, Map<String, Object> message, Consumer<Json> onPush)
       throws IOException, InterruptedException {
     CompletableFuture<Json> response = open;
+    BlockingQueue<Optional<Json>> pushes = new LinkedBlockingQueue<>();
+    response.whenComplete((answer, failure) -> pushes.add(Optional.empty()));
     // Sent even if it is superseded already, because the next poll builds on it.
-    stream.send(message, response);
+    stream.send(message, response, push -> pushes.add(Optional.of(push)));
+    for (Optional<Json> push = pushes.take(); push.isPresent(); push = pushes.take()) {
+      onPush.accept(push.get());
+    }
     try {
       return Nodes.checked(response.get());
     } catch (ExecutionException e) {

@@ -15,6 +15,7 @@ import java.util.concurrent.ExecutionException;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicLong;
+import java.util.function.Consumer;
 import java.util.regex.Matcher;
 import java.util.regex.Pattern;
 import org.java_websocket.WebSocket;
@@ -22,6 +23,7 @@ import org.java_websocket.client.WebSocketClient;
 import org.java_websocket.exceptions.WebsocketNotConnectedException;
 import org.java_websocket.framing.CloseFrame;
 import org.java_websocket.framing.Framedata;
+import org.java_websocket.framing.PongFrame;
 import org.java_websocket.handshake.ServerHandshake;
 
 /**
@@ -34,6 +36,12 @@ final class NodeStream {
 
   /** A second less than a node waits by default, so that another node hears of us in time. */
   private static final Duration SILENCE_MAX = Duration.ofSeconds(4);
+
+  /** A heartbeat asks for a response only if the node was not heard since the last one. */
+  private static final long HEARD_LATELY_NS = HEARTBEAT.plusMillis(100).toNanos();
+
+  /** The status of a response that leaves its poll open. */
+  private static final int PARTIAL = 206;
 
   /** Half of what a node allows. */
   private static final int REQUESTS_MAX = 16;
@@ -56,12 +64,13 @@ final class NodeStream {
   final Address node;
   final String token;
 
-  /** When the node last sent a pong, by {@link System#nanoTime}. */
+  /** When the node last sent anything, by {@link System#nanoTime}. */
   volatile long heardNs = System.nanoTime();
 
   private final Client client;
   private final CompletableFuture<Json> opened = new CompletableFuture<>();
   private final Map<Long, CompletableFuture<Json>> waiting = new ConcurrentHashMap<>();
+  private final Map<Long, Consumer<Json>> pushed = new ConcurrentHashMap<>();
   private final AtomicLong numbers = new AtomicLong();
 
   /** Takes over a connected socket, which has TLS if the node needs it. */
@@ -89,12 +98,20 @@ final class NodeStream {
     return client.isOpen() && token.equals(sent) && waiting.size() < REQUESTS_MAX;
   }
 
-  /** Sends a message. The node's response has {@code status} and {@code body}. */
-  void send(Map<String, Object> message, CompletableFuture<Json> response) {
+  /**
+   * Sends a message. The node's response has {@code status} and {@code body}. Before it, {@code
+   * onPush} gets the body of each push, in the connection's thread.
+   */
+  void send(Map<String, Object> message, CompletableFuture<Json> response, Consumer<Json> onPush) {
     long number = numbers.incrementAndGet();
     message.put("request", number);
     waiting.put(number, response);
-    response.whenComplete((answer, failure) -> waiting.remove(number));
+    pushed.put(number, onPush);
+    response.whenComplete(
+        (answer, failure) -> {
+          waiting.remove(number);
+          pushed.remove(number);
+        });
     try {
       client.send(Json.write(message));
     } catch (WebsocketNotConnectedException e) {
@@ -105,14 +122,19 @@ final class NodeStream {
   /** Sends a message, and waits for the node's response. */
   Json ask(Map<String, Object> message, Duration timeout) throws IOException {
     CompletableFuture<Json> response = new CompletableFuture<>();
-    send(message, response);
+    send(message, response, push -> {});
     return await(response, timeout);
   }
 
-  /** Sends a heartbeat, which the node answers. */
-  void ping() {
+  /** Sends a heartbeat, unless another message is about to do for one. */
+  void beat(boolean isSending) {
     try {
-      client.sendPing();
+      if (System.nanoTime() - heardNs > HEARD_LATELY_NS) {
+        client.sendPing();
+      } else if (!isSending) {
+        // Writing a response costs a node more than reading the heartbeat.
+        client.sendFrame(new PongFrame());
+      }
     } catch (WebsocketNotConnectedException theOpenPollFails) {
       close();
     }
@@ -162,8 +184,14 @@ final class NodeStream {
 
     @Override
     public void onMessage(String text) {
+      heardNs = System.nanoTime();
       Json message = Json.parse(text);
-      CompletableFuture<Json> response = waiting.get((long) message.number("request"));
+      long number = (long) message.number("request");
+      if (message.number("status") == PARTIAL) {
+        pushed.getOrDefault(number, superseded -> {}).accept(message.get("body"));
+        return;
+      }
+      CompletableFuture<Json> response = waiting.get(number);
       if (response != null) {
         response.complete(message);
       }

@@ -67,7 +67,7 @@ final class ProcessPoll extends LongPoll {
     this.nodes = nodes;
     path = "following/" + Facts.quote(settings.group(), "");
     lease = new Lease(settings.ttl(), this::restart);
-    streams = new Streams(nodes);
+    streams = new Streams(nodes, this::restart);
     streamQuery =
         withWait("/stream", lease.pollWait())
             + "&timeout_ms="
@@ -182,14 +182,13 @@ final class ProcessPoll extends LongPoll {
   private Json askStream(StreamPoll poll, Map<String, Object> state)
       throws IOException, InterruptedException {
     delivered = null;
-    Map<String, Object> message = Json.object("poll", nextPoll(poll, state));
-    message.put("reporting", poll.reporting);
+    Map<String, Object> message = poll.message(nextPoll(poll, state));
     Json answer = null;
     try {
       if (poll.hasAnswered && state.containsKey("lease")) {
         lease.watch();
       }
-      answer = ask(poll.stream, message);
+      answer = ask(poll.stream, message, push -> onPush(poll, push));
     } catch (IOException e) {
       throw onStreamFailed(poll, e);
     } finally {
@@ -209,6 +208,11 @@ final class ProcessPoll extends LongPoll {
     poll.hasAnswered = true;
     poll.reporting = hasProblem ? null : answer.text("reporting");
     return answer;
+  }
+
+  private void onPush(StreamPoll poll, Json push) {
+    follower.onAnswer(push);
+    poll.onPush();
   }
 
   private Object nextPoll(StreamPoll poll, Map<String, Object> state) {

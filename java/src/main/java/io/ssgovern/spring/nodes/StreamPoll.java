@@ -6,9 +6,13 @@ import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicBoolean;
 
 /** What the polls of one stream have told its node, so that the next names only the changes. */
 final class StreamPoll {
+  private static final long APPLIED_AGO_MS_MAX = 3_600_000;
+
   final NodeStream stream;
 
   /** That of the last response. While it is null, the node responds even without news. */
@@ -22,8 +26,40 @@ final class StreamPoll {
   /** The node handles all polls of a stream in order, also those whose response is ignored. */
   Map<String, Object> sent;
 
+  /** When the first push was applied that no poll has confirmed, by {@link System#nanoTime}. */
+  private Long pushedNs;
+
+  private final AtomicBoolean isConfirmationDue = new AtomicBoolean();
+
   StreamPoll(NodeStream stream) {
     this.stream = stream;
+  }
+
+  /** Notes that a push has been applied. */
+  void onPush() {
+    pushedNs = pushedNs == null ? Long.valueOf(System.nanoTime()) : pushedNs;
+    isConfirmationDue.set(true);
+  }
+
+  /** Returns the message that carries a poll, which confirms all pushes. */
+  Map<String, Object> message(Object poll) {
+    Map<String, Object> message = Json.object("poll", poll, "reporting", reporting);
+    if (pushedNs != null) {
+      long agoMs = TimeUnit.NANOSECONDS.toMillis(System.nanoTime() - pushedNs);
+      message.put("applied_ago_ms", Math.min(agoMs, APPLIED_AGO_MS_MAX));
+    }
+    pushedNs = null;
+    isConfirmationDue.set(false);
+    return message;
+  }
+
+  /** Sends a heartbeat, or starts a poll that confirms the pushes. Any thread may call this. */
+  void beat(Runnable restartPoll) {
+    boolean isDue = isConfirmationDue.getAndSet(false);
+    stream.beat(isDue);
+    if (isDue) {
+      restartPoll.run();
+    }
   }
 
   /** Returns the field {@code changes} of a poll, or null if only a whole state can say them. */

@@ -25,6 +25,7 @@ final class Streams {
   private static final long RETRY_NS = TimeUnit.SECONDS.toNanos(60);
 
   private final Nodes nodes;
+  private final Runnable restartPoll;
   private final ScheduledExecutorService timer = Daemons.timer("ssgovern-heartbeat");
   private volatile StreamPoll current;
   private boolean needsPoll;
@@ -35,8 +36,9 @@ final class Streams {
 
   private boolean hasWarned;
 
-  Streams(Nodes nodes) {
+  Streams(Nodes nodes, Runnable restartPoll) {
     this.nodes = nodes;
+    this.restartPoll = restartPoll;
     long periodMs = NodeStream.HEARTBEAT.toMillis();
     timer.scheduleWithFixedDelay(this::beat, periodMs, periodMs, TimeUnit.MILLISECONDS);
   }
@@ -104,7 +106,7 @@ final class Streams {
   private void beat() {
     StreamPoll open = current;
     if (open != null && open.stream.token.equals(nodes.token())) {
-      open.stream.ping();
+      open.beat(restartPoll);
     } else if (open != null) {
       // The next stream has the new token.
       open.stream.close();

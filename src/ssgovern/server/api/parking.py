@@ -1,5 +1,6 @@
 """Reads idle connections in batches, outside the event loop's own polling.
 
+It serves the SDK's connections at the native port, and the starter's WebSockets at the HTTP port.
 Heartbeats of many clients arrive one by one, and waking the node for each costs about as much as
 handling it. So a connection that sends only heartbeats and applied positions is *parked*: its
 transport stops reading, and a timer reads all parked sockets that are ready. Other input, the end
@@ -31,15 +32,19 @@ from ssgovern.wire.frames import HEARTBEAT_PUSH, MessageType
 
 _EVENTS_MAX = 1024
 """The maximum number of ready sockets that one `epoll` call returns."""
-_READ_BYTES = 512
+_READ_BYTES, _STREAM_READ_BYTES = 512, 2_048
+"""A read of this size ends the parking. A stream's confirmations are JSON, and so longer."""
 _IDLE_TYPES = tuple(each.to_bytes(2) for each in (MessageType.HEARTBEAT, MessageType.APPLIED))
 
 
 class Parkable(Protocol):
     """A connection, as parking sees it."""
 
-    transport: asyncio.Transport | None
     parked_after_reads: int
+
+    @property
+    def transport(self) -> asyncio.Transport | None:
+        """The transport, which reads the socket while it is not parked."""
 
     def handle(self, data: bytes) -> None:
         """Handle bytes that the client sent."""
@@ -64,10 +69,10 @@ def is_idle_read(received: bytes) -> bool:
     return False
 
 
-def _receive(descriptor: int, events: int) -> bytes:
+def _receive(descriptor: int, events: int, size_bytes: int = _READ_BYTES) -> bytes:
     try:
         # An error or the end of the stream is left for the transport to read and report.
-        return os.read(descriptor, _READ_BYTES) if events == select.EPOLLIN else b""
+        return os.read(descriptor, size_bytes) if events == select.EPOLLIN else b""
     except OSError:
         # It is safe to ignore this error, because it cannot be the report of a broken connection,
         # which the transport must see. The poll found data on the socket, and the kernel delivers
@@ -78,7 +83,9 @@ def _receive(descriptor: int, events: int) -> bytes:
 class Parking:
     """The parked connections of one port. Its epoll and timer exist only while any are parked."""
 
-    def __init__(self, heartbeat_interval_ms: float) -> None:
+    def __init__(self, heartbeat_interval_ms: float, *, has_native_frames: bool = True) -> None:
+        """A connection with other frames must call `unpark` itself when it receives a request."""
+        self._has_native_frames = has_native_frames
         # Poll well within a heartbeat interval, because a client waits only one interval for the
         # response to a heartbeat.
         self._poll_ms_max = min(limits.PARKED_POLL_MS_MAX, heartbeat_interval_ms / 10)
@@ -181,8 +188,9 @@ class Parking:
         # whenever the event loop is slow.
         for _ in range(len(self._parked) // _EVENTS_MAX + 1):
             ready = epoll.poll(0, _EVENTS_MAX)
+            is_plain_native = self._has_native_frames and not self._has_tls
             try:
-                (self._read_encrypted if self._has_tls else self._read)(ready)
+                (self._read if is_plain_native else self._read_others)(ready)
             except Exception:
                 # The sockets are edge-triggered, so epoll will not report this batch again, and its
                 # remaining data would stay unread. Unpark the connections, so that their transports
@@ -207,16 +215,21 @@ class Parking:
             if received:
                 connection.handle(received)
 
-    def _read_encrypted(self, ready: list[tuple[int, int]]) -> None:
+    def _read_others(self, ready: list[tuple[int, int]]) -> None:
+        """Like `_read`, for connections with TLS and for WebSockets."""
+        is_native = self._has_native_frames
+        size_bytes = _READ_BYTES if is_native else _STREAM_READ_BYTES
         for descriptor, events in ready:
             connection = self._parked.get(descriptor)
             if connection is None:
                 continue
-            stream = connection.transport
-            assert isinstance(stream, TlsStream), "a connection is unparked before it is closed"
-            records = _receive(descriptor, events)
-            received = stream.decrypt(records)
-            if len(records) == _READ_BYTES or not is_idle_read(received):
+            received = _receive(descriptor, events, size_bytes)
+            is_full = len(received) == size_bytes
+            if self._has_tls:
+                stream = connection.transport
+                assert isinstance(stream, TlsStream), "a connection is unparked before it is closed"
+                received = stream.decrypt(received)
+            if is_full or not (is_idle_read(received) if is_native else received):
                 self.unpark(connection)
             if received:
                 connection.handle(received)
