@@ -43,6 +43,7 @@ from ssgovern.sdk.calls.unknown import UnknownNames
 from ssgovern.sdk.client.capability import kept_with
 from ssgovern.sdk.client.connecting.introduction import DEFAULT_CLIENT_NAME, port_of_run
 from ssgovern.sdk.client.registry import Registry, name_process
+from ssgovern.sdk.configuration.supplied import SUPPLIED
 from ssgovern.sdk.rules import limits
 from ssgovern.sdk.rules.language import roles
 from ssgovern.sdk.rules.language.model import LaneRule
@@ -352,7 +353,7 @@ class Governor:
         return self._identities.get(service) or self._runtime.identity
 
     def _open(self, link: RegistryLink) -> Registry | None:
-        if self._registry is None and is_offline():
+        if is_offline(self._registry):
             return None
         registry = self.unknown.registry = link.open()
         runtime = self._runtime
@@ -410,9 +411,10 @@ async def _ready(follower: ServiceFollower) -> None:
                 await asyncio.wrap_future(follower.ready)
 
 
-def is_offline() -> bool:
-    """Whether the environment asks governed code without a client to use no registry."""
-    return os.environ.get(OFFLINE_VARIABLE, "").strip().lower() not in _NO
+def is_offline(registry: Registry | blocking.Registry | None = None) -> bool:
+    """Whether governed code uses no registry. The variable concerns only code without a client."""
+    is_asked = os.environ.get(OFFLINE_VARIABLE, "").strip().lower() not in _NO
+    return SUPPLIED.is_on or (registry is None and is_asked)
 
 
 _governors: weakref.WeakSet[Governor] = weakref.WeakSet()

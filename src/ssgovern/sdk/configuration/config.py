@@ -13,9 +13,10 @@ from typing import TypeVar, cast
 from ssgovern.errors import NotFoundError, SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.model.topics import Usage
-from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
+from ssgovern.sdk.configuration.following import ItemSource
 from ssgovern.sdk.configuration.live import LiveValue
 from ssgovern.sdk.configuration.reading import Reader
+from ssgovern.sdk.configuration.supplied import follower_class
 from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")
@@ -41,7 +42,7 @@ class Config[T](LiveValue):
         self._default = default
         self._value: T | None = default
         self._version: ConfigVersion | None = None
-        self._follower = ItemFollower(
+        self._follower = follower_class()(
             source, [topic], self._on_versions, self._on_failed, self._usage_of, self._on_closed
         )
         self._followers.append(self._follower)
@@ -84,14 +85,19 @@ class Config[T](LiveValue):
             if version is not None:
                 self._value, self._version = self._reader.read(self.name, version), version
             elif self._default is None:
-                raise NotFoundError(f"there is no {self.name}", name=self.name)
+                advice = (
+                    ": pass it to ssgovern.testing.supply" if self._follower.is_supplied else ""
+                )
+                raise NotFoundError(f"there is no {self.name}{advice}", name=self.name)
         except BaseException:
             self.close()
             raise
 
     def _on_versions(self, versions: Mapping[str, ConfigVersion | None]) -> None:
         version = versions[self.name]
-        if version is None:
+        if version is None and self._follower.is_supplied and self._default is not None:
+            self._set(self._default, None)
+        elif version is None:
             self.fault = "it was deleted"
             _logger.warning("%s was deleted: the last value stays", self.name)
         else:
@@ -110,6 +116,9 @@ class Config[T](LiveValue):
             self.fault = f"version {version.version} does not fit: {error.message}"
             _logger.error("%s: %s: the last value stays", self.name, self.fault)
             return
+        self._set(value, version)
+
+    def _set(self, value: T, version: ConfigVersion | None) -> None:
         self.fault = ""
         old, self._value, self._version = self.value, value, version
         self._changed.set()

@@ -76,6 +76,9 @@ class ItemSource(NamedTuple):
 class ItemFollower:
     """Follows a set of items, selected by name or by prefix."""
 
+    is_supplied = False
+    """Whether a test supplies the items. One that it takes back must leave no value behind."""
+
     def __init__(
         self,
         source: ItemSource,

@@ -16,10 +16,10 @@ from ssgovern.errors import InvalidArgumentError, NotFoundError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.topics import Usage, split_group
 from ssgovern.sdk.configuration.config import OnChange
-from ssgovern.sdk.configuration.following import ItemFollower
 from ssgovern.sdk.configuration.live import LiveValue, SourceOf
 from ssgovern.sdk.configuration.profiles import is_series
 from ssgovern.sdk.configuration.reading import Parsed, Reader
+from ssgovern.sdk.configuration.supplied import follower_class
 from ssgovern.sdk.configuration.tree import EMPTY, relaxed, walk
 from ssgovern.sdk.configuration.values import ConfigVersion
 
@@ -114,7 +114,7 @@ class ConfigLayers[T](LiveValue):
         for layer in self._layers:
             groups.setdefault(split_group(layer.topic.group)[1], {})[layer.topic.service] = layer
         self._layers_of = {
-            ItemFollower(
+            follower_class()(
                 source_of(group),
                 [layer.topic for layer in layers.values()],
                 partial(self._on_versions, layers),
@@ -205,7 +205,8 @@ class ConfigLayers[T](LiveValue):
         # this item may not be allowed to see.
         used = self._in_use[layer.topic]
         warning = "" if used.parsed is None else used.parsed.warning
-        return Usage(used.version, layer.fault, warning=warning)
+        fault = layer.fault or (self._fault if self._followers[0].is_supplied else "")
+        return Usage(used.version, fault, warning=warning)
 
     def _on_versions(
         self, layers: Mapping[str, _Layer], versions: Mapping[str, ConfigVersion | None]
@@ -220,7 +221,7 @@ class ConfigLayers[T](LiveValue):
             # A layer for a scope is optional: if it is deleted, the wider scopes supply its values.
             # A layer without a scope is an item that the program asked for by name, so its deletion
             # is a fault.
-            if version is None and not layer.scope:
+            if version is None and not (layer.scope or self._followers[0].is_supplied):
                 self._on_fault(layer, "it was deleted")
                 continue
             try:

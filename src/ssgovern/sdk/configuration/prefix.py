@@ -15,9 +15,10 @@ from types import MappingProxyType
 from ssgovern.errors import SsGovernError
 from ssgovern.model import Pattern
 from ssgovern.model.topics import Usage
-from ssgovern.sdk.configuration.following import ItemFollower, ItemSource
+from ssgovern.sdk.configuration.following import ItemSource
 from ssgovern.sdk.configuration.live import LiveValue
 from ssgovern.sdk.configuration.reading import Reader
+from ssgovern.sdk.configuration.supplied import follower_class
 from ssgovern.sdk.configuration.values import ConfigVersion
 
 _logger = logging.getLogger("ssgovern.config")
@@ -51,7 +52,7 @@ class ConfigPrefix[T](LiveValue):
         self.fault = ""
         """The error that prevents updates from being received; empty if there is none."""
         self._reader = reader
-        self._follower = ItemFollower(
+        self._follower = follower_class()(
             source, [pattern], self._on_versions, self._on_failed, self._usage_of, self._on_closed
         )
         self._followers.append(self._follower)

@@ -61,7 +61,7 @@ class ServedService:
         place = dict(options)
         place.pop("proxies", None)
         self.proxies = TrustedProxies(proxies) if (proxies := options.get("proxies")) else None
-        self.is_offline = registry is None and is_offline()
+        self.is_offline = is_offline(registry)
         """If true, nothing is registered."""
         place.pop("edge", None)
         self.claims = ClaimPolicy(options.get("edge"))
