@@ -18,6 +18,7 @@ import click
 
 from ssgovern.transport.http_probe import LINE_BYTES_MAX, status_of
 
+NO_ANSWER = "no answer"
 _LOCAL = ("127.0.0.1", "::1")
 
 
@@ -71,7 +72,7 @@ class Readiness:
                     return await self._port_fault()
                 return await self._check_fault(self.check)
         except TimeoutError:
-            return f"no answer within {self.timeout_s:g} s"
+            return f"{NO_ANSWER} within {self.timeout_s:g} s"
 
     async def listens_at(self, host: str) -> bool:
         """Return False if `host` refuses connections to the program's port, and True otherwise."""

@@ -274,7 +274,9 @@ async def run(
                 return _EXIT_NOT_FOUND if missing else _EXIT_NOT_EXECUTABLE
             async with reporter.watching(pid):
                 schedule = CheckSchedule(interval_s, failures)
-                following = keep_registered(presence, service, readiness, schedule, announce)
+                following = keep_registered(
+                    presence, service, readiness, schedule, announce, registry
+                )
                 warning = [opentelemetry.warn_of_renewals(registry, announce)] if has_otel else []
                 ends = program.ended.wait(), program.stop_requested.wait(), rejected.wait()
                 await first(following, *warning, *ends)

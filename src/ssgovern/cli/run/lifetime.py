@@ -13,9 +13,10 @@ import click
 
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import print_json, visible
-from ssgovern.cli.run.checks import CheckSchedule, Readiness, follow
-from ssgovern.model import Status
+from ssgovern.cli.run.checks import NO_ANSWER, CheckSchedule, Readiness, follow
+from ssgovern.cli.run.paused import PausedProgram
 from ssgovern.sdk.client.registering.presence import Presence
+from ssgovern.sdk.client.registry import Registry
 
 _ENDING = (signal.SIGTERM, signal.SIGINT, signal.SIGQUIT)
 
@@ -41,13 +42,15 @@ async def keep_registered(
     readiness: Readiness,
     schedule: CheckSchedule,
     announce: Callable[[str], None],
+    registry: Registry,
 ) -> None:
     """Keep a program in traffic while it is ready, until cancelled."""
+    paused = PausedProgram(registry, presence, announce)
 
     def on_change(fault: str) -> None:
         if fault:
             announce(f"the check fails: {fault}")
-        presence.want(Status.DOWN if fault else Status.UP)
+        paused.on_check(fault, is_unanswered=fault.startswith(NO_ANSWER))
 
     def on_silence(fault: str) -> None:
         announce(
@@ -55,7 +58,7 @@ async def keep_registered(
             " registered as soon as it does; verify --port and --check"
         )
 
-    await follow(readiness, schedule, on_change, on_silence)
+    await first(follow(readiness, schedule, on_change, on_silence), paused.run())
 
 
 async def first(*coroutines: Coroutine[object, object, object]) -> None:

@@ -564,12 +564,15 @@ class SessionTable:
             # A session's client needs only this node's native port.
             may_postpone = bool(session.shards) and overdue_ms < limits.EXPIRY_HOLD_MS_MAX
             may_be_waiting = may_postpone and self.are_clients_blocked()
-        if not may_be_waiting:
-            return False
+        if may_be_waiting:
+            self.postpone(session, running_ms + self._stalled_ms)
+        return may_be_waiting
+
+    def postpone(self, session: ServerSession, now_ms: float) -> None:
+        """Put a timed-out session back into the wheel, so that a later tick returns it again."""
         self._held.pop(session, None)
         session.held_since_ms = None
-        self._schedule(session, running_ms + _POSTPONED_MS)
-        return True
+        self._schedule(session, now_ms - self._stalled_ms + _POSTPONED_MS)
 
     def _heard_from(self) -> list[ServerSession]:
         """Return the sessions whose heartbeats or silence are evidence about the network."""

@@ -106,7 +106,9 @@ async def proxy(
             if not stop.requested.is_set():
                 announce(f"{service} can call through http://127.0.0.1:{listen_port}")
             if isinstance(client, Presence):
-                checking = keep_registered(client, service, readiness, _SCHEDULE, announce)
+                checking = keep_registered(
+                    client, service, readiness, _SCHEDULE, announce, beside.registry
+                )
                 await first(checking, agent.wait_failed(), stop.requested.wait())
                 await first(client.drain(), stop.forced.wait())
             await first(agent.wait_failed(), stop.requested.wait())

@@ -89,8 +89,8 @@ class ServiceClusters:
         ]
         self._server_names = sorted({self._server_name(e.instance) for e in self._upstreams} - {""})
         self._map = LaneMap(service, self._upstreams, lanes)
-        strict = {each.name for each in lanes if each.otherwise == "fail"}
-        self.lanes = sorted(strict | {name for name, found in self._map.members.items() if found})
+        populated = (name for name, found in self._map.members.items() if found)
+        self.lanes = sorted({*self._map.strict, *populated})
         """The lanes whose calls reach other instances than calls in no lane."""
 
     def name_of(

@@ -22,7 +22,10 @@ _ERRORS: dict[RefusalKind, tuple[type[SsGovernError], str]] = {
     "limit": (CallLimitedError, "the limit {rule} is reached; try again later"),
     "breaker": (BreakerOpenError, "the breaker {rule} is open after failures; try again later"),
     "fault": (CallRefusedError, "the route {rule} injects a fault"),
-    "lane": (NoInstanceError, "{rule} has no healthy instance here and says `otherwise: fail`"),
+    "lane": (
+        NoInstanceError,
+        "{rule} has no healthy instance here, and has a paused one or says `otherwise: fail`",
+    ),
     "route": (NoInstanceError, "{rule} leads to no healthy instance and says `otherwise: fail`"),
     "empty": (NoInstanceError, "no instance takes traffic; see `ss-govern get {service}`"),
     "deadline": (DeadlineExceededError, "no time is left for the call"),

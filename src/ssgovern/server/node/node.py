@@ -45,6 +45,7 @@ from ssgovern.server.api.home.requests import Home
 from ssgovern.server.api.native.capabilities import before_forwarding
 from ssgovern.server.api.native.offloader import Offloader
 from ssgovern.server.api.native.server import NativeServer
+from ssgovern.server.api.paused_members import PausedMembers
 from ssgovern.server.components import NodeComponents
 from ssgovern.server.node.access import cluster as access_cluster
 from ssgovern.server.node.access.audit_log import AuditLog
@@ -670,6 +671,10 @@ class Node:
                 group.create_task(self._session_driver.run(self.server), name="sessions"),
                 group.create_task(self.run_access(), name="access"),
             ]
+            if self._has_real_sockets:
+                # The simulator's sockets cannot be duplicated.
+                self._session_driver.paused = paused = PausedMembers(self.cluster_client)
+                tasks.append(group.create_task(paused.run(), name="paused-members"))
             if self.home is not None:
                 tasks.append(group.create_task(self.home.run(), name="home"))
             if self.cluster is not None or self._config.http.port or self._config.protocols:

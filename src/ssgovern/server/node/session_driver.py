@@ -10,15 +10,18 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from itertools import islice
 
-from ssgovern.core.registry.sessions import ServerSession
+from ssgovern.core.registry.sessions import ServerSession, shards_of
 from ssgovern.core.replication.proposals import Proposal
 from ssgovern.errors import SessionUnknownError
 from ssgovern.model import Outcome, SessionId
+from ssgovern.server.api.native.connection import NativeConnection
 from ssgovern.server.api.native.server import NativeServer
+from ssgovern.server.api.paused_members import MEMBERS_MAX, LaneMember, PausedMembers
 from ssgovern.server.service.registry import RegistryService
 from ssgovern.wire.frames import HEARTBEAT_PUSH
-from ssgovern.wire.pb import log_pb2
+from ssgovern.wire.pb import log_pb2, model_pb2
 
 log = logging.getLogger("ssgovern.sessions")
 
@@ -48,6 +51,8 @@ class SessionDriver:
         """
         self.is_removal_due: Callable[[], bool] = lambda: False
         """Whether `remove_lost` must run in this tick, ahead of its regular schedule."""
+        self.paused: PausedMembers | None = None
+        self._awaiting_placeholder: set[SessionId] = set()
         self.stall_ms_max = 0.0
         """The longest delay of a tick."""
         self.stalled_s = 0.0
@@ -85,12 +90,43 @@ class SessionDriver:
 
     def _expire(self, now_ms: float) -> None:
         sessions = self._registry.sessions
-        ending = sessions.tick(now_ms)
-        for session in ending:
-            self._end(session)
-        if ending:
-            log.info("%d sessions expired, %d are left", len(ending), len(sessions))
+        expired = 0
+        for session in sessions.tick(now_ms):
+            if session.id in self._awaiting_placeholder or self._maybe_hold(session):
+                sessions.postpone(session, now_ms)
+            else:
+                self._end(session)
+                expired += 1
+        if expired:
+            log.info("%d sessions expired, %d are left", expired, len(sessions))
         self._report_protection(now_ms)
+
+    def _maybe_hold(self, session: ServerSession) -> bool:
+        """Delay the end of a silent session that has members of lanes, which may be paused."""
+        connection = session.connection
+        if self.paused is None or not isinstance(connection, NativeConnection):
+            return False
+
+        def expire() -> None:
+            self._awaiting_placeholder.discard(session.id)
+            if self._registry.sessions.find(session.id) is session and self.has_lease():
+                self._end(session)
+
+        is_held = self.paused.maybe_hold(connection.transport, self._lane_members(session), expire)
+        if is_held:
+            self._awaiting_placeholder.add(session.id)
+        return is_held
+
+    def _lane_members(self, session: ServerSession) -> list[LaneMember]:
+        states = map(self._registry.state_at, shards_of(session.shards))
+        owned = (entry for state in states for entry in state.owned.get(session.id, ()))
+        members = []
+        # A bridge owns thousands of instances, and is no developer's process.
+        for entry in islice(owned, MEMBERS_MAX):
+            instance = model_pb2.Instance.FromString(entry.encoded)
+            if lane := instance.metadata.get("lane"):
+                members.append(LaneMember(entry.key, instance.host, instance.port, lane))
+        return members
 
     def _report_protection(self, now_ms: float) -> None:
         sessions = self._registry.sessions

@@ -41,6 +41,7 @@ class Upstream:
     __slots__ = (
         "address",
         "distrust",
+        "has_timed_out",
         "host",
         "id",
         "in_flight",
@@ -62,6 +63,8 @@ class Upstream:
         """The calls in flight whose answer has begun."""
         self.distrust = 0
         """Counts down from `REFUSAL_MEMORY` after each refused or failed attempt."""
+        self.has_timed_out = False
+        """Whether the last failed attempt was accepted, and then got no answer in time."""
         self.rests_until_s = -inf
         """The end of the `Retry-After` that came with the instance's last 503."""
         self.since_s = since_s

@@ -2,7 +2,7 @@
 
 Pure. Invariants: an instance that is drained, disabled or has weight 0 is never selected. If the
 service has any other instance, the selection is never empty, unless the lane or the route is set to
-`fail`.
+`fail`, or the lane has a paused member. A time-out never moves a call out of its lane.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from ssgovern.sdk.calls.selection.balancing import Upstream, ZonedPool
 from ssgovern.sdk.client.following.balancer import lacks_only_health
 from ssgovern.sdk.rules.language.matching import compile_labels
 from ssgovern.sdk.rules.language.model import LaneRule
+from ssgovern.sdk.rules.language.paused import with_paused
 from ssgovern.sdk.rules.language.request import RequestFacts
 
 
@@ -35,15 +36,19 @@ class Selection:
 class LaneMap:
     """The instances of one service, grouped by lane."""
 
-    __slots__ = ("_baseline", "_callable", "_labels", "_service", "_strict", "members")
+    __slots__ = ("_baseline", "_callable", "_labels", "_service", "_shared", "members", "strict")
 
     def __init__(
         self, service: str, upstreams: Iterable[Upstream], lanes: Sequence[LaneRule]
     ) -> None:
         self._service = service
+        upstreams = list(upstreams)
+        lanes = with_paused(lanes, (upstream.instance for upstream in upstreams))
+        self._shared = {lane.name for lane in lanes if lane.draws_share}
         self._callable = [each for each in upstreams if lacks_only_health(each.instance)]
         self._labels = {lane.name: dict(lane.members) for lane in lanes}
-        self._strict = {lane.name: lane for lane in lanes if lane.otherwise == "fail"}
+        self.strict = {lane.name: lane for lane in lanes if lane.otherwise == "fail"}
+        """The lanes whose calls no other instance may receive."""
         self.members: dict[str, list[Upstream]] = {}
         """The instances of each lane.
 
@@ -66,7 +71,7 @@ class LaneMap:
         self, lane: str, destination: Destination, avoided: Container[str]
     ) -> list[Upstream] | CallRefusal:
         """Return the instances to balance over. `avoided` ones are used only as a last resort."""
-        strict = self._strict.get(lane)
+        strict = self.strict.get(lane)
         scopes = [self.members.get(lane, [])]
         if destination.crosses_lanes:
             scopes = [self._callable]
@@ -74,6 +79,10 @@ class LaneMap:
             scopes += [self._baseline, self._callable]
         healthy = [[each for each in scope if each.instance.healthy] for scope in scopes]
         preferred = [[each for each in scope if each.id not in avoided] for scope in healthy]
+        if not (preferred[0] or strict or destination.crosses_lanes or lane in self._shared):
+            # A developer may have stopped only the request's thread, so the heartbeats go on.
+            silent = (member for member in healthy[0] if member.has_timed_out)
+            preferred[0] = [member for member in silent if member.labels.get("lane") == lane]
         may_fail = strict is not None or destination.refusal is not None
         for scope in preferred if may_fail else (*preferred, *healthy, *scopes):
             if scope:

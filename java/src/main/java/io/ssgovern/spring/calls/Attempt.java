@@ -62,6 +62,7 @@ final class Attempt {
     this.error = error;
     isOpen = false;
     upstream.inFlight.decrementAndGet();
+    upstream.hasTimedOut = "timeout".equals(error);
     if (status >= 500 || status == 429 || error != null && !"timeout".equals(error)) {
       upstream.distrust = Upstream.REFUSAL_MEMORY;
     } else if (error == null) {

@@ -141,7 +141,22 @@ final class InstanceChooser {
   private Pool pool(Set<String> avoided) {
     return avoided.isEmpty() && target == decision.target && side == decision.side
         ? decision.pool
-        : target.pool(decision.lane, side, avoided, Target.zoneOf(decision.facts));
+        : target.pool(decision.lane, side, withoutPaused(avoided), Target.zoneOf(decision.facts));
+  }
+
+  /** A developer may have stopped only the request's thread, so the heartbeats go on. */
+  private Set<String> withoutPaused(Set<String> avoided) {
+    List<Target.Instance> members = target.awaitedIn(decision.lane);
+    if (members.isEmpty() || !members.stream().allMatch(member -> avoided.contains(member.id))) {
+      return avoided;
+    }
+    Set<String> others = new HashSet<>(avoided);
+    for (Target.Instance member : members) {
+      if (callee.upstream(member).hasTimedOut && decision.lane.equals(member.labels.get("lane"))) {
+        others.remove(member.id);
+      }
+    }
+    return others;
   }
 
   private List<Target.Instance> awake(List<Target.Instance> instances, double nowS) {

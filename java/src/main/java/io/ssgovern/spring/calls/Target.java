@@ -223,6 +223,16 @@ public final class Target {
     return Facts.present(facts.labels.get("zone"));
   }
 
+  /** Returns the members of a lane that a time-out does not replace with other instances. */
+  List<Instance> awaitedIn(String name) {
+    boolean drawsShare =
+        rules.lanes.stream().anyMatch(lane -> lane.name.equals(name) && lane.drawsShare());
+    boolean isStrict = rules.lanes.stream().anyMatch(lane -> lane.name.equals(name) && lane.fails);
+    return drawsShare || isStrict
+        ? Collections.emptyList()
+        : only(members.getOrDefault(name, Collections.emptyList()), member -> member.healthy);
+  }
+
   /** Instances that are unhealthy or avoided are a last resort. */
   Pool pool(String name, Rules.Side side, Set<String> avoided, String zone) {
     Refusal strict = null;

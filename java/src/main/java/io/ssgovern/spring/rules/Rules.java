@@ -51,6 +51,11 @@ public final class Rules {
       this.enter = enter;
       this.fails = fails;
     }
+
+    /** Whether the lane receives a share of ordinary users, who must not wait for a member. */
+    public boolean drawsShare() {
+      return enter.stream().anyMatch(entrance -> entrance.share < 1);
+    }
   }
 
   /** A switch that is on. */
