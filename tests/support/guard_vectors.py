@@ -19,7 +19,9 @@ from ssgovern.capabilities.rules.checking.documents import check_text
 from ssgovern.model import Instance
 from ssgovern.sdk.calls.call import GovernedCall
 from ssgovern.sdk.calls.guard import Admission
+from ssgovern.sdk.calls.limiters.keys import limit_key
 from ssgovern.sdk.calls.plans import counter_of
+from ssgovern.sdk.rules.enforcers.sdk import KEYS
 from ssgovern.sdk.rules.enforcers.starter import FULL
 from ssgovern.sdk.rules.language.model import RuleSet
 from ssgovern.sdk.rules.quota.bucket import CallDecision, CounterState, GrantedShare
@@ -78,7 +80,12 @@ _SCENES = [
     {"call": "{balance: {by: weighted-random, warmup: 20s}}"},
     {"call": "{balance: {warmup: 8s, spill-at: 50%}, connections: {max: 2}}"},
     {"call": "{balance: {by: hash, key: 'header:x-user', warmup: 5s, near: none}}"},
+    {
+        "limit": "{rate: 2/s, by: 'key:who'}, {by: 'key:never-supplied', concurrency: 0},"
+        " {match: {keys: {who: '!ann'}}, at: caller, rate: 3/s}"
+    },
 ]
+limit_key("who")(lambda request: request.header("x-user"))
 _OUTCOMES = [*[200] * 7, 404, 429, 500, 503, 503, "connect", "reset", "timeout", "cancel"]
 _PATHS = ["/orders/17", "/orders/a4b/v2", "/users/ann", "/users/bob"]
 
@@ -142,7 +149,7 @@ class _Scene:
             listed = [replace(listed[1], healthy=False), listed[3]]
         self._core.list(listed)
         self._core.target.set_rules(self._rules)
-        body = service_body("orders", self._rules, listed, features=[FULL])
+        body = service_body("orders", self._rules, listed, features=[FULL, KEYS])
         return {"do": "list", "service": body.model_dump()}
 
     def _step(self, number: int) -> dict[str, Any]:

@@ -29,6 +29,8 @@ _WITHOUT = {
     "Configured": "gateway",
     "Members": "gateway",
     "FluxMembers": f"{_SERVLETS}|gateway",
+    "Tenants": "gateway",
+    "FluxTenants": f"{_SERVLETS}|gateway",
     "Origins": "gateway",
     "FluxOrigins": f"{_SERVLETS}|gateway",
     "Edge": _SERVLETS,

@@ -222,6 +222,7 @@ PROBES = {
     "match.headers": match("headers: {x-user: ann}", "headers: {x-user: bob}"),
     "match.query": match("query: {q: a}", "query: {q: b}"),
     "match.cookies": match("cookies: {c: a}", "cookies: {c: b}"),
+    "match.keys": Probe("limit", "at: caller, rate: 1/s", "match: {keys: {tenant: a}}", passes),
     "match.ip": match("ip: 127.0.0.0/8", "ip: 10.0.0.0/8"),
     "match.lane": match("lane: NAME", "lane: other", in_lane(passes)),
     "match.any": match("any: [{caller: app}, {caller: web}]", "any: [{caller: app}]"),
@@ -346,12 +347,12 @@ VARIANTS = {
 }
 """Probes for an enforcer that obeys only some values of a field."""
 OUT_OF_REACH = {
-    "SDK": "match.rpc match.ip",
+    "SDK": "match.rpc match.ip match.keys",
     "Envoy": "match.rpc match.ip",
     "gRPC": "match.query match.ip call.retry.methods",
-    "Starter": "match.rpc match.ip",
+    "Starter": "match.rpc match.ip match.keys",
     "Sentinel": "order match.method match.path match.rpc match.headers match.query match.cookies"
-    " breaker.failure.status breaker.failure.errors",
+    " match.keys breaker.failure.status breaker.failure.errors",
     "Dubbo": "call.balance.near",
 }
 """Listed fields whose conditions these callers cannot meet, as with `ip` in an outgoing call."""

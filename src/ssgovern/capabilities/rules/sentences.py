@@ -33,6 +33,7 @@ _KEYS = {
     "header": Text("value of the header {}", "请求头 {} 的值"),
     "query": Text("value of the parameter {}", "查询参数 {} 的值"),
     "cookie": Text("value of the cookie {}", "Cookie {} 的值"),
+    "key": Text("value of the application's key {}", "应用提供的键 {} 的值"),
 }
 _ENFORCERS = {
     "callee": Text("process", "进程"),
@@ -200,6 +201,7 @@ class _Writer:
                 (self._labels(match.headers), Text("with the header {}", "带请求头 {}")),
                 (self._labels(match.query), Text("with the parameter {}", "带查询参数 {}")),
                 (self._labels(match.cookies), Text("with the cookie {}", "带 Cookie {}")),
+                (self._labels(match.keys), Text("with the key {}", "带键 {}")),
                 (
                     say(Text(" or ", "或")).join(map(self.requests, match.any)),
                     Text("that are ({})", "属于（{}）"),

@@ -25,6 +25,7 @@ from ssgovern.sdk.calls.circuit_breakers import (
     SlidingCount,
 )
 from ssgovern.sdk.calls.context import CURRENT, TraceParent
+from ssgovern.sdk.calls.limiters.keys import keys_of
 from ssgovern.sdk.calls.limiters.limited_request import GovernedFacts, LimitedRequest
 from ssgovern.sdk.calls.limiters.limiting import Ticket
 from ssgovern.sdk.calls.membership import MEMBER_HEADER, member_key
@@ -112,6 +113,7 @@ class CalledService(Protocol):
     calls: list[CallPlan]
     default_call: CallPlan
     sent_labels: tuple[str, ...]
+    key_names: tuple[str, ...]
     retries: SlidingCount
     plain_statuses: frozenset[int]
     selections: dict[tuple[str, bool, Destination, CallPlan, BreakerGroup], Selection]
@@ -256,6 +258,8 @@ class GovernedCall(LimitedRequest):
         facts.caller = identity.name
         facts.caller_labels = identity.labels
         facts.lane = context.lane
+        if target.key_names:
+            facts.keys = keys_of(facts, target.key_names)
         lock = runtime.lock
         try:
             lock.acquire()
@@ -734,6 +738,7 @@ class GovernedCall(LimitedRequest):
                 return None
             now_s = self._runtime.clock()
             self._update_deadline()
+            self.upstream.has_timed_out = error == "timeout"
             if status >= 500 or status == 429 or error not in ("", "timeout"):
                 self.upstream.distrust = REFUSAL_MEMORY
             if status == 503 and self._retry_after_s:

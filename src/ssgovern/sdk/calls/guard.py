@@ -16,6 +16,7 @@ from ssgovern.sdk.calls.context import (
     read_caller,
     read_labels,
 )
+from ssgovern.sdk.calls.limiters.keys import keys_of
 from ssgovern.sdk.calls.limiters.limited_request import GovernedFacts, LimitedRequest
 from ssgovern.sdk.calls.limiters.limiting import RateLimiter, Ticket
 from ssgovern.sdk.calls.plans import (
@@ -41,7 +42,7 @@ from ssgovern.sdk.calls.records.counts import (
 from ssgovern.sdk.calls.records.spans import RELATED, span_of_call
 from ssgovern.sdk.calls.refusal import CallRefusal
 from ssgovern.sdk.calls.runtime import GovernorRuntime
-from ssgovern.sdk.rules.language.model import NO_RULES, CannedAnswer, RuleSet
+from ssgovern.sdk.rules.language.model import NO_RULES, CannedAnswer, RuleSet, key_names
 
 _TOO_LATE = CannedAnswer(status=504)
 
@@ -52,6 +53,7 @@ class ServiceGuard:
     __slots__ = (
         "entrances",
         "identity",
+        "key_names",
         "limits",
         "name",
         "rules",
@@ -65,6 +67,7 @@ class ServiceGuard:
         self.runtime = runtime
         self.rules = NO_RULES
         self.limits: tuple[LimitPlan, ...] = ()
+        self.key_names: tuple[str, ...] = ()
         self.entrances: tuple[EntrancePlan, ...] = ()
         self.watches_lag = False
         self.identify(identity)
@@ -83,7 +86,7 @@ class ServiceGuard:
         entrances = tuple(each for each in plan_entrances(rules.lanes) if each.at(self.name))
         with self.runtime.lock:
             self.limits = plan_limits(self.name, own, self.limits, self.runtime, shared)
-            self.rules, self.entrances = rules, entrances
+            self.rules, self.entrances, self.key_names = rules, entrances, key_names(own)
             self.watches_lag = any(rule.adaptive and rule.adaptive.loop_lag_s for rule in own)
 
     def admit(self, facts: GovernedFacts, carried: Mapping[str, str]) -> Admission:
@@ -138,6 +141,8 @@ class Admission(LimitedRequest):
             facts.lane = context.lane = lane_entered(guard.entrances, guard.name, facts, rng.random)
 
         if guard.limits and not is_free:
+            if guard.key_names:
+                facts.keys = keys_of(facts, guard.key_names)
             self._deadline_s = context.deadline[0] if context.deadline else inf
             lock = runtime.lock
             try:

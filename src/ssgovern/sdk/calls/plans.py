@@ -11,12 +11,14 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from hashlib import blake2b
 from itertools import accumulate
 from math import inf
 from typing import NamedTuple
 
 from ssgovern.sdk.calls.circuit_breakers import statuses_of
+from ssgovern.sdk.calls.limiters.keys import missing_keys
 from ssgovern.sdk.calls.limiters.limiting import Bulkhead, Limiter, RateLimiter
 from ssgovern.sdk.calls.outside import NO_RETRY
 from ssgovern.sdk.calls.refusal import CallRefusal, refusal_by
@@ -216,6 +218,7 @@ class LimitPlan:
         "limiter",
         "logged_s",
         "matches",
+        "missing_keys",
         "refusal",
         "rejected",
         "rule",
@@ -231,7 +234,12 @@ class LimitPlan:
     def configure(self, service: str, rule: model.LimitRule) -> None:
         """Adopt a version of the rule."""
         self.rule = rule
-        self.matches = compile_match(rule.match)
+        self.matches = fits = compile_match(rule.match)
+        names = model.key_names([rule])
+        self.missing_keys = partial(missing_keys, names, "" if rule.at == "callee" else service)
+        if names:
+            # With one counter for everybody, a misspelt key would stop the whole service.
+            self.matches = lambda facts: not self.missing_keys() and fits(facts)
         self.key_of = _key_reader(rule.by) if rule.by else None
         self.refusal = refusal_by("limit", service, rule, rule.answer)
         self.counted_as = service, rule.id, rule.at != "callee"

@@ -36,7 +36,7 @@ from ssgovern.sdk.calls.selection.balancing import Upstream, ZonedPool
 from ssgovern.sdk.calls.selection.routing import LaneMap, Selection
 from ssgovern.sdk.calls.warnings import standing_in
 from ssgovern.sdk.rules.language.matching import Predicate
-from ssgovern.sdk.rules.language.model import NO_RULES, BreakerRule, RuleSet
+from ssgovern.sdk.rules.language.model import NO_RULES, BreakerRule, RuleSet, key_names
 
 RETRY_WINDOW_S = 10.0
 _SELECTIONS_MAX = 1024
@@ -72,6 +72,7 @@ class CallTarget:
         "instances",
         "is_external",
         "is_outside",
+        "key_names",
         "lanes",
         "limits",
         "listeners",
@@ -227,6 +228,7 @@ class CallTarget:
             self.sent_labels = plans.labels_read_by_callee(rules.limits)
             own = [rule for rule in rules.limits if rule.at == "caller"]
             self.limits = plans.plan_limits(name, own, self.limits, runtime, shared)
+            self.key_names = key_names(own)
             self._set_breakers((*rules.breakers, plans.DEFAULT_EJECTION))
             self._on_changed()
 

@@ -6,12 +6,13 @@ the block's own exception always reaches its caller, and every block that begins
 
 from __future__ import annotations
 
+import annotationlib
 import asyncio
 import functools
 import inspect
 import json
 import threading
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from types import TracebackType
 from typing import Any, TypeVar, cast
 
@@ -19,6 +20,7 @@ from ssgovern.model import check_name
 from ssgovern.sdk.calls.call import AttemptError, GovernedCall
 from ssgovern.sdk.calls.fallbacks import fallback_named
 from ssgovern.sdk.calls.governor import governor_of
+from ssgovern.sdk.calls.limiters.keys import declare_arguments
 from ssgovern.sdk.calls.limiters.waiting import wait, wait_blocking
 from ssgovern.sdk.calls.names import BLOCK, parse_name
 from ssgovern.sdk.calls.refusal import CallRefusal
@@ -34,6 +36,7 @@ def guard(
     operation: str = "",
     *,
     failures: Failures = Exception,
+    keys: Mapping[str, object] | None = None,
     registry: AnyRegistry | None = None,
 ) -> BlockGuard:
     """Put a function, or a `with` or `async with` block, under the rules of `service: NAME`.
@@ -47,24 +50,45 @@ def guard(
     in `failures` count against a breaker. A refused block raises a `CallRefusedError`, but a
     function first tries the rule's `fallback`, then its `answer` if that has a status of 2xx. A
     block is never interrupted or repeated.
+
+    A limit with `by: key:NAME` counts by the function's argument of that name, or by `keys[NAME]`.
     """
     if not isinstance(name, str):
         raise TypeError('a name is missing: @ssgovern.guard("mysql")')
     called = parse_name(BLOCK + name)
     check_name("service", called.service)
     check_name("group", called.group)
-    return BlockGuard(BLOCK + name, operation, failures, registry)
+    return BlockGuard(BLOCK + name, operation, failures, keys or {}, registry)
 
 
 class GuardedBlock(LazyFacts):
     """One run of a block, as rules and fallbacks see it."""
 
     def __init__(
-        self, operation: str, args: tuple[Any, ...] = (), kwargs: Mapping[str, Any] | None = None
+        self,
+        operation: str,
+        keys: Mapping[str, object],
+        parameters: Sequence[inspect.Parameter] = (),
+        args: tuple[Any, ...] = (),
+        kwargs: Mapping[str, Any] | None = None,
     ) -> None:
         self.rpc = operation
         self.args = args
         self.kwargs = kwargs or {}
+        self._given, self._parameters = keys, parameters
+
+    @functools.cached_property
+    def arguments(self) -> Mapping[str, object]:
+        """The values that a limit can count by, by name and by position."""
+        values = dict(self.kwargs)
+        positions = _positions(self._parameters)
+        for index, parameter in enumerate(self._parameters):
+            if parameter.kind is not parameter.KEYWORD_ONLY and index < len(self.args):
+                values[parameter.name] = self.args[index]
+            elif parameter.default is not parameter.empty:
+                values.setdefault(parameter.name, parameter.default)
+        by_position = {position: values.get(name) for position, name in positions.items()}
+        return {**values, **by_position, **self._given}
 
     def header(self, name: str, /) -> str | None:
         return None
@@ -74,9 +98,17 @@ class BlockGuard:
     """What `guard` returns. Threads and tasks may share it, and may nest it."""
 
     def __init__(
-        self, name: str, operation: str, failures: Failures, registry: AnyRegistry | None
+        self,
+        name: str,
+        operation: str,
+        failures: Failures,
+        keys: Mapping[str, object],
+        registry: AnyRegistry | None,
     ) -> None:
         self._name = name
+        self._keys = keys
+        if keys:
+            declare_arguments(parse_name(name).shown, keys)
         self._operation = operation
         self._failures = failures
         self._governor = governor_of(registry)
@@ -88,10 +120,10 @@ class BlockGuard:
         return f"<BlockGuard {self._name.removeprefix(BLOCK)} entered={len(self._entered)}>"
 
     def __enter__(self) -> None:
-        self._enter(self._begin_blocking(GuardedBlock(self._operation)))
+        self._enter(self._begin_blocking(GuardedBlock(self._operation, self._keys)))
 
     async def __aenter__(self) -> None:
-        self._enter(await self._begin(GuardedBlock(self._operation)))
+        self._enter(await self._begin(GuardedBlock(self._operation, self._keys)))
 
     def __exit__(
         self, kind: object, error: BaseException | None, traceback: TracebackType | None
@@ -118,9 +150,12 @@ class BlockGuard:
                 f"{written.__name__} is a generator: put `with ssgovern.guard(...)` inside it"
             )
         operation = self._operation or getattr(function, "__name__", "")
+        parameters = _parameters_of(function)
+        names = [*(parameter.name for parameter in parameters), *_positions(parameters)]
+        declare_arguments(parse_name(self._name).shown, names)
 
         def blocking(*args: Any, **kwargs: Any) -> Any:
-            block = GuardedBlock(operation, args, kwargs)
+            block = GuardedBlock(operation, self._keys, parameters, args, kwargs)
             call = self._begin_blocking(block)
             if call.refusal is not None:
                 return _substitute(call.refusal, block, may_await=False)
@@ -142,7 +177,7 @@ class BlockGuard:
             return result
 
         async def awaiting(*args: Any, **kwargs: Any) -> Any:
-            block = GuardedBlock(operation, args, kwargs)
+            block = GuardedBlock(operation, self._keys, parameters, args, kwargs)
             call = await self._begin(block)
             if call.refusal is not None:
                 value = _substitute(call.refusal, block, may_await=True)
@@ -195,6 +230,25 @@ class BlockGuard:
         else:
             call.answered(500)
         call.end()
+
+
+def _parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
+    """Return a function's named parameters."""
+    try:
+        # An annotation may name a class that is imported only for type checkers.
+        signature = inspect.signature(function, annotation_format=annotationlib.Format.FORWARDREF)
+    except ValueError:
+        # Some functions that are written in C have no signature.
+        return []
+    variable = inspect.Parameter.VAR_POSITIONAL, inspect.Parameter.VAR_KEYWORD
+    return [named for named in signature.parameters.values() if named.kind not in variable]
+
+
+def _positions(parameters: Sequence[inspect.Parameter]) -> dict[str, str]:
+    """Return the parameters' names by position. As in Java, a method's own object has none."""
+    names = [parameter.name for parameter in parameters]
+    own = names[1:] if names[:1] in (["self"], ["cls"]) else names
+    return {str(position): name for position, name in enumerate(own)}
 
 
 def _kind_of(error: Exception) -> AttemptError | None:

@@ -12,7 +12,7 @@ class LazyFacts:
 
     Subclasses implement `header`, and may override `query_string`. The class attributes are
     defaults, so a request needs to set only the fields that it has. The governor assigns `caller`,
-    `caller_labels` and `lane`.
+    `caller_labels`, `lane` and `keys`.
     """
 
     method = ""
@@ -22,6 +22,7 @@ class LazyFacts:
     lane = ""
     caller = ""
     caller_labels: Mapping[str, str] = MappingProxyType({})
+    keys: Mapping[str, str] = MappingProxyType({})
 
     def header(self, name: str, /) -> str | None:
         """Return the header with this lower-case name, or None."""

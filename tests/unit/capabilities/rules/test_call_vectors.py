@@ -46,8 +46,9 @@ def test_the_file_has_every_field_and_outcome() -> None:
         used = {name for rule in rules for name, value in rule.items() if value}
         assert {*body.model_fields} - used <= untested.get(kind, set()), kind
     marks = ['"caller":[', '"label:', '"method":[', '"path":[', '"rpc":[', '"header:', '"query:']
-    marks += ['"cookie:', '"ip":["', '"lane":[', '"any":[{', '"none":[{']
+    marks += ['"cookie:', '"ip":["', '"lane":[', '"any":[{', '"none":[{', '"key:who":[']
     assert len(marks) == len(dataclasses.fields(Match)), "send a new condition, or name it as a gap"
+    text += GUARDS.read_text(encoding="utf-8")
     assert [each for each in marks if each not in text] == []
     expected = [case["expected"] for scene in scenes for case in scene["cases"]]
     assert {each.get("refusal") for each in expected} == {None, "switch", "lane", "route", "empty"}

@@ -194,7 +194,7 @@ def test_what_sentinel_closes_is_closed_at_the_service(rule: str) -> None:
     """A switch would stop only governed callers."""
     [limit] = rules(from_sentinel(rule), "limit")
     assert (limit.at, limit.concurrency) == ("callee", 0)
-    assert holds(limit.match, PlainRequest(path="/export", caller="web"))
+    assert holds(limit.match, PlainRequest(path="/export", keys={"origin": "web"}))
 
 
 @pytest.mark.parametrize(
@@ -215,7 +215,7 @@ def test_origins_that_are_addresses_match_addresses(listed: list[str], matching:
     """Regression: they were compared with the caller's name, so the wrong clients were refused."""
     found = from_sentinel(*(f"app: shop, resource: /a, {each}" for each in listed))
     clients = {each: PlainRequest(path="/a", ip=each) for each in ("10.0.0.7", "10.0.0.9", "::9")}
-    clients["web"] = PlainRequest(path="/a", ip="10.0.0.1", caller="web")
+    clients["web"] = PlainRequest(path="/a", ip="10.0.0.1", keys={"origin": "web"})
     match = rules(found, "limit")[0].match
     assert [name for name, request in clients.items() if holds(match, request)] == matching
     assert says(found, "forward-headers-strategy")
@@ -308,7 +308,52 @@ def test_other_callers_are_those_without_a_flow_rule_of_that_app() -> None:
         "app: b, resource: /x, count: 1, limitApp: batch",
     )
     assert [each.service for each in documents(found)] == ["a", "b"]
-    assert rules(found, "limit")[0].match.caller == ("*", "!web")
+    assert rules(found, "limit")[0].match.keys == (("origin", ("*", "!web")),)
+    assert rules(found, "limit")[0].by == ("key:origin",)
+    assert says(found, "LimitKey bean called origin")
+
+
+def test_the_origin_of_an_rpc_is_its_caller() -> None:
+    """Dubbo's adapter takes it from the consumer's name, and not from the application's code."""
+    found = from_sentinel("resource: 'com.shop.api.Stock:take(long)', count: 1, limitApp: web")
+    assert rules(found, "limit")[0].match.caller == ("web",)
+
+
+def test_a_parameter_rule_counts_by_the_argument() -> None:
+    """A value with a count of its own is left out of the general limit, as a null argument is."""
+    items = "[{object: '7', classType: long, count: 9}]"
+    found = from_sentinel(f"resource: find, paramIdx: 1, count: 2, paramFlowItemList: {items}")
+    special, general = rules(found, "limit")
+    assert (special.rate.calls, general.rate.calls, general.by) == (9, 2, ("key:1",))
+    for keys, expected in (({"1": "7"}, [special]), ({"1": "8"}, [general]), ({}, [])):
+        call = PlainRequest(caller=general.match.caller[0], keys=keys)
+        assert [rule for rule in (special, general) if holds(rule.match, call)] == expected
+    assert (special.on, general.on) == (True, True)
+
+
+@pytest.mark.parametrize("rule", ["resource: /a, paramIdx: 0", "resource: find, paramIdx: -1"])
+def test_a_parameter_rule_without_a_known_argument_is_off(rule: str) -> None:
+    """The note says what to write instead."""
+    found = from_sentinel(f"{rule}, count: 2")
+    assert (rules(found, "limit")[0].on, says(found, "turned off")) == (False, True)
+
+
+def test_sentinel_receives_imported_keys_as_they_were() -> None:
+    """An application that keeps Sentinel obeys its parameter rule and its origin's limit."""
+    found = from_sentinel(
+        "app: a, resource: find, paramIdx: 1, count: 2",
+        "app: a, resource: /x, count: 3, limitApp: b",
+    )
+    served = [
+        expression.translation.fields
+        for document in documents(found)
+        for expression in serving.expressions(RuleSet.of([document], 0.0))
+        if expression.translation
+    ]
+    assert {(fields.get("paramIdx"), fields.get("limitApp")) for fields in served} == {
+        (1, None),
+        (None, "b"),
+    }
 
 
 # --- Polaris -------------------------------------------------------------------------------

@@ -7,7 +7,8 @@ The rules are parsed, ordered and complete with their defaults, so a follower ne
 from __future__ import annotations
 
 from base64 import b64encode
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import replace
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
@@ -17,9 +18,11 @@ from ssgovern.capabilities.polling.services import bodies
 from ssgovern.model import Instance
 from ssgovern.sdk.calls.plans import labels_read_by_callee
 from ssgovern.sdk.client.following.balancer import lacks_only_health
+from ssgovern.sdk.rules.enforcers.sdk import KEYS
 from ssgovern.sdk.rules.enforcers.starter import DUBBO_LANES, FULL, SERVES_HTTP, applies_incoming
 from ssgovern.sdk.rules.language import model
 from ssgovern.sdk.rules.language.matching import labels_of
+from ssgovern.sdk.rules.language.paused import with_paused
 
 _CHANGES_KEPT = 16
 """A program that is further behind than this gets the whole list."""
@@ -35,7 +38,7 @@ class Variant(NamedTuple):
     @classmethod
     def of(cls, features: Collection[str], *, own: bool) -> Variant:
         """Return the variant for a program with these features."""
-        decisive = (FULL, DUBBO_LANES, SERVES_HTTP) if own else (FULL,)
+        decisive = (FULL, KEYS, DUBBO_LANES, SERVES_HTTP) if own else (FULL, KEYS)
         return cls(own, frozenset(each for each in decisive if each in features))
 
 
@@ -47,6 +50,7 @@ class ServiceRendering:
         "_deltas",
         "_encoded",
         "_head",
+        "_lanes",
         "_listed",
         "_problem",
         "_rules",
@@ -68,6 +72,7 @@ class ServiceRendering:
         self._head = b'{"service":%b,"own":%b,"cluster_key":%b' % head
         self._problem = to_json(problem)
         self._rules: model.RuleSet | None = None
+        self._lanes: Sequence[model.LaneRule] = ()
         self._rules_json = b""
         self._listed = _NO_INSTANCES
         self._encoded: dict[str, tuple[Instance, bytes]] = {}
@@ -80,8 +85,11 @@ class ServiceRendering:
         listed = _NO_INSTANCES if self._variant.own else listed
         if rules is self._rules and listed is self._listed:
             return
-        if rules is not self._rules:
-            self._rules, self._rules_json = rules, _rules_for(rules, self._variant)
+        # So a starter of any release rejects the calls for a paused member.
+        lanes = with_paused(rules.lanes, listed)
+        if rules is not self._rules or lanes != self._lanes:
+            self._rules, self._lanes = rules, lanes
+            self._rules_json = _rules_for(replace(rules, lanes=tuple(lanes)), self._variant)
         changed = [] if listed is self._listed else self._encode(listed)
         instances = b",".join([encoded for _, encoded in self._encoded.values()])
         tag = blake2b(self._document("", instances), digest_size=12).hexdigest()
@@ -141,6 +149,10 @@ def service_body(
 
 
 def _rules_for(rules: model.RuleSet, variant: Variant) -> bytes:
+    if KEYS not in variant.features:
+        # An older starter would reject the whole service for a key that it does not know.
+        known = (limit for limit in rules.limits if not model.key_names([limit]))
+        rules = replace(rules, limits=tuple(known))
     if variant.own:
         incoming = (each for each in rules.limits if applies_incoming(each, variant.features))
         rules = model.RuleSet(lanes=rules.lanes, limits=tuple(incoming))
@@ -317,6 +329,7 @@ def _match(match: model.Match) -> bodies.FollowedMatch:
         | _conditions(match.headers, "header:")
         | _conditions(match.query, "query:")
         | _conditions(match.cookies, "cookie:")
+        | _conditions(match.keys, "key:")
         | _conditions(match.caller_labels, "label:"),
         ip=[*match.ip],
         any=[*map(_match, match.any)],

@@ -122,7 +122,7 @@ def is_impossible(match: Match) -> bool:
 def _conditions(match: Match) -> dict[tuple[str, str], Patterns]:
     found = {
         (field, name): patterns
-        for field in ("headers", "query", "cookies", "caller_labels")
+        for field in ("headers", "query", "cookies", "keys", "caller_labels")
         for name, patterns in getattr(match, field)
     }
     for field in ("caller", "method", "path", "rpc", "lane"):

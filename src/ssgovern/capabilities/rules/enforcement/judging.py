@@ -53,6 +53,7 @@ from ssgovern.sdk.rules.language.model import (
     Rule,
     RuleDocument,
     SwitchRule,
+    key_names,
     matches_of,
 )
 
@@ -195,6 +196,8 @@ def _of_follower(
             return ProcessStatus(name, cause, report.rejection)
         if report is None or report.version < version:
             return ProcessStatus(name, "behind")
+    if lacked := _lacked_keys(client, rule, report.warning if report else "", evidence):
+        return ProcessStatus(name, "no-key-bean" if _is_poller(client) else "no-key", lacked)
     if gaps:
         untimed = reports.values_of("no-timeouts", client.features)
         has_factory = any(each.endswith(_REST_CLIENTS) for each in untimed)
@@ -211,6 +214,16 @@ def _of_follower(
             return ProcessStatus(name, "no-fallback", rule.fallback)
     is_short = isinstance(rule, CallRule) and 0 < (rule.timeout_s or 0) < _NOTICEABLY_LATE_S
     return ProcessStatus(name, "late-timeout" * (is_short and roles.LATE_TIMEOUTS in client.roles))
+
+
+def _lacked_keys(client: Subscriber, rule: Rule, warning: str, evidence: ServiceEvidence) -> str:
+    """Name the keys of a limit that a client's application does not supply."""
+    return ", ".join(
+        name
+        for name in key_names([rule])
+        if name in roles.keys_lacked(warning)
+        or reports.lacks_key(client.features, evidence.service, name)
+    )
 
 
 def _is_void(rule: Rule, gaps: Sequence[Gap]) -> bool:

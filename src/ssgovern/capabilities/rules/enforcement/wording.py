@@ -55,6 +55,7 @@ _MAP_INTERFACES = Text(
     "如果 Dubbo 把元数据存放在别处（例如 Redis），请在本命名空间中为每个接口发布一个配置项："
     "`echo APPLICATION | ss-govern config publish - --as INTERFACE -g mapping`",
 )
+_NO_KEY = Text("its code supplies no key {detail}", "它的代码没有提供键 {detail}")
 _NO_COLLECTOR = ShortfallCause("not-enforced", Text("{detail}", "没有采集器评估告警（{detail}）"))
 
 OF_OLD_STARTERS = frozenset(
@@ -268,6 +269,22 @@ CAUSES = {
         "partly-enforced",
         Text("it lacks the fallback {detail}", "它没有降级函数 {detail}"),
         Text("Add a `CallFallback` bean of that name", "请添加同名的 `CallFallback` bean"),
+    ),
+    "no-key": ShortfallCause(
+        "not-enforced",
+        _NO_KEY,
+        Text(
+            "Register it with `@ssgovern.limit_key`, or name an argument of the guarded function",
+            "请用 `@ssgovern.limit_key` 注册它，或改用受保护函数的参数名",
+        ),
+    ),
+    "no-key-bean": ShortfallCause(
+        "not-enforced",
+        _NO_KEY,
+        Text(
+            "Add a `LimitKey` bean of that name, or name an argument of the guarded method",
+            "请添加同名的 `LimitKey` bean，或改用受保护方法的参数名",
+        ),
     ),
     "late-timeout": ShortfallCause(
         "partly-enforced",

@@ -23,7 +23,7 @@ from ssgovern.capabilities.rules.importers.conversion import (
     percent,
     seconds,
 )
-from ssgovern.capabilities.rules.java.sentinel import DUBBO_RESOURCE
+from ssgovern.capabilities.rules.java.sentinel import DUBBO_RESOURCE, ORIGIN_KEY
 from ssgovern.sdk.rules.language.matching import parse_address
 
 _SYSTEM = ("highestSystemLoad", "highestCpuUsage", "avgRt", "maxThread", "qps")
@@ -33,10 +33,19 @@ _JAVA_TYPE = re.compile(r"(?:[a-z]\w*\.){2,}[A-Z][\w$]*")
 _SPRING_WILDCARD = re.compile(r"(\{(?:[^{}]|\{[^{}]*\})*\}|\*\*|\*|\?)")
 _CLOSED = {"concurrency": 0}
 _ORIGIN = "limitApp became 'caller', which only governed callers send, in the header ssg-caller"
+_PARSED_ORIGIN = (
+    "a name in limitApp became the key 'origin'. Move the code of your RequestOriginParser into a"
+    ' LimitKey bean called origin, or in Python @ssgovern.limit_key("origin"). Until then these'
+    " rules are not enforced. If it returns the calling service's name, match by 'caller' instead"
+)
 _ADDRESSES = (
     "an address in limitApp became 'ip', the address that the service's web server reports. Behind"
     " a gateway, that is the client's only with server.forward-headers-strategy=native in Spring,"
     " or with `proxies` in the SDK's `govern`"
+)
+_ARGUMENTS = (
+    "a parameter rule counts by the argument of a guarded method, if that is a text, a number, a"
+    " UUID or an enum. Unlike in Sentinel, a collection or another object is not limited"
 )
 _EXCEPTIONS = (
     "a breaker on exceptions now counts 5xx, lost calls, and the failures that a service marks,"
@@ -61,6 +70,9 @@ class _Resource(NamedTuple):
     """Where its rules apply: `caller` for an outgoing call or a block of code, otherwise empty."""
     app: str = ""
     """The application that makes the outgoing call."""
+
+    is_block: bool = False
+    """Whether it is a method or a block of code, whose arguments a limit can count by."""
 
     @property
     def part(self) -> Plain:
@@ -151,7 +163,7 @@ def _resource(
             f' ssgovern.guard("{name}") in Python. If it is a route\'s id, the starter does not'
             " know it: pass the file with the gateway's routes too"
         )
-    return _Resource(name, service or name, {"caller": exactly(app)}, "caller", app)
+    return _Resource(name, service or name, {"caller": exactly(app)}, "caller", app, not service)
 
 
 def _http_resource(http: re.Match[str], app: str, conversion: Conversion) -> _Resource:
@@ -205,22 +217,28 @@ def _from(
 ) -> Plain:
     """Return the match for the calls of a resource that come from some origins, or from others.
 
-    An origin is what the application's `RequestOriginParser` returns: a name or an address.
+    An origin is what the application's `RequestOriginParser` returns: a name or an address. That of
+    an RPC is the calling application.
     """
     if resource.at:
         raise NotCarriedError("it depends on the caller's own caller (limitApp)")
     addresses = [each for each in origins if parse_address(each)]
     names = [exactly(each) for each in origins if each not in addresses]
+    is_rpc = "rpc" in resource.match
     if names or not addresses:
-        conversion.remark(_ORIGIN)
+        conversion.remark(_ORIGIN if is_rpc else _PARSED_ORIGIN)
+
+    def named(patterns: object) -> Plain:
+        return {"caller": patterns} if is_rpc else {"keys": {ORIGIN_KEY: patterns}}
+
     if not addresses:
         # As in Sentinel, a request that names no caller is none of the others.
         others = ["*", *(f"!{each}" for each in names)]
         listed_names = names if len(names) != 1 else names[0]
-        return resource.match | {"caller": others if is_excluding else listed_names}
+        return resource.match | named(others if is_excluding else listed_names)
     conversion.remark(_ADDRESSES)
     listed: Plain = {"ip": addresses}
-    listed = {"any": [listed, {"caller": names}]} if names else listed
+    listed = {"any": [listed, named(names)]} if names else listed
     return resource.match | ({"not": listed} if is_excluding else listed)
 
 
@@ -236,9 +254,9 @@ def _flow(
     rule: Plain = {"name": resource.name, "match": resource.match}
     if fields.has("paramIdx"):
         # Sentinel does not read the `limitApp` of a parameter rule.
-        rule |= {"on": False, "by": [f"query:argument-{fields.number('paramIdx'):.0f}"]}
-        conversion.note("turned off: in 'by', name the header or query parameter of its argument")
-    elif origin == "other":
+        _by_argument(fields, resource, conversion)
+        return
+    if origin == "other":
         named = {
             each.text("limitApp", "default")
             for each in map(ForeignFields, rules)
@@ -247,15 +265,45 @@ def _flow(
             and not each.has("timeWindow", "paramIdx")
         }
         match = _from(resource, sorted(named - {"default", "other"}), conversion, is_excluding=True)
-        rule |= {"match": match, "by": ["caller" if "caller" in match else "ip"]}
+        by = "caller" if "caller" in match else f"key:{ORIGIN_KEY}" if "keys" in match else "ip"
+        rule |= {"match": match, "by": [by]}
     elif origin != "default":
         rule["match"] = _from(resource, [origin], conversion)
-    rule |= {"at": resource.at} | _amount(fields, conversion)
+    rule |= {"at": resource.at} | _amount(fields, fields.quota("count"), conversion)
     conversion.add(resource.service, "limit", rule, resource.part)
 
 
-def _amount(fields: ForeignFields, conversion: Conversion) -> Plain:
-    count, behaviour = fields.quota("count"), fields.number("controlBehavior")
+def _by_argument(fields: ForeignFields, resource: _Resource, conversion: Conversion) -> None:
+    """Convert a parameter rule: one limit for each value with a count of its own, and the rest."""
+    position = int(fields.number("paramIdx"))
+    key = str(position)
+    rule: Plain = {"at": resource.at}
+    if resource.is_block and position >= 0:
+        conversion.remark(_ARGUMENTS)
+    else:
+        key, rule["on"] = f"argument{position:+}".replace("+", "-"), False
+        conversion.note(
+            f"turned off: only a guarded method has arguments, counted from the first. In place of"
+            f" key:{key}, name a header, a query parameter, or a key that the application supplies"
+        )
+    excluded = []
+    for item in fields.children("paramFlowItemList"):
+        item.ignore("classType")
+        value = exactly(item.text("object"))
+        excluded.append(f"!{value}")
+        own = {"name": f"{resource.name} for {item.text('object')}"} | rule
+        own["match"] = resource.match | {"keys": {key: value}}
+        amount = _amount(fields, item.quota("count"), conversion)
+        conversion.add(resource.service, "limit", own | amount, resource.part)
+    # Sentinel passes a call whose argument is null.
+    match = resource.match | {"keys": {key: ["*", *excluded] if excluded else "*"}}
+    rule = {"name": resource.name, "match": match, "by": [f"key:{key}"]} | rule
+    amount = _amount(fields, fields.quota("count"), conversion)
+    conversion.add(resource.service, "limit", rule | amount, resource.part)
+
+
+def _amount(fields: ForeignFields, count: float, conversion: Conversion) -> Plain:
+    behaviour = fields.number("controlBehavior")
     is_by_argument, cluster = fields.has("paramIdx"), fields.child("clusterConfig")
     wait_ms = fields.number("maxQueueingTimeMs", 0 if is_by_argument else 500)
     is_shared = fields.flag("clusterMode") and cluster.number("thresholdType") == 1

@@ -66,6 +66,8 @@ _SLOW_RATIO, _ERROR_RATIO = 0, 1
 _RESERVED_CALLERS = ("default", "other")
 _FEIGN_RESOURCE = re.compile(r"([A-Z]+):https?://([^/]+)(/[^*]*)")
 _EVERY_FAILURE = FailureTest()
+ORIGIN_KEY = "origin"
+"""The application's key that stands for Sentinel's origin."""
 DUBBO_RESOURCE = re.compile(r"(?:dubbo:provider:)?((?:\w+\.)+[\w$]+)(?::([\w$]+)\([^()]*\))?")
 """How Sentinel's adapter for Dubbo names an interface, and a method with its argument types."""
 
@@ -157,7 +159,17 @@ def feign_resource(rule: Rule) -> str:
 
 def _of_callers(rule: Rule) -> Match:
     """Return the part of a rule's match that its resource does not stand for."""
+    if (position := _argument_of(rule)) and rule.match.keys == ((position, ("*",)),):
+        # Sentinel passes a call that lacks the argument anyway.
+        return replace(rule.match, keys=())
     return replace(rule.match, method=(), path=()) if feign_resource(rule) else rule.match
+
+
+def _argument_of(rule: Rule) -> str:
+    """Return the position of the one argument that a caller's limit counts by, or ""."""
+    by = rule.by if isinstance(rule, LimitRule) and rule.at == "caller" else ()
+    found = re.fullmatch(r"key:([0-9]+)", " ".join(by))
+    return found[1] if found else ""
 
 
 def _for_callers(service: str, rules: RuleSet) -> Iterator[Expression[Rule, SentinelRule]]:
@@ -190,6 +202,9 @@ def _require_known_callee(rule: Rule) -> None:
 
 def _at_callee(rule: LimitRule) -> SentinelRule:
     match = rule.match
+    if not match.caller and [name for name, _ in match.keys] == [ORIGIN_KEY]:
+        # Sentinel compares both with the result of the application's `RequestOriginParser`.
+        match = replace(match, caller=match.keys[0][1], keys=())
     require_only(match, "path", "rpc", "caller")
     found = _limit(rule, _resource(rule))
     if not match.caller:
@@ -264,6 +279,8 @@ def _per_key(rule: LimitRule, resource: str) -> SentinelRule:
     # Give the rule a resource name of its own. If it used the same resource as the other rules,
     # Sentinel would count by the call's first argument, which is not the rule's key.
     named = {"resource": f"{resource} by {rule.by[0]}".lstrip(), "paramIdx": 0}
+    if position := _argument_of(rule):
+        named = {"resource": resource, "paramIdx": int(position)}
     if rule.rate is None:
         return SentinelRule("param-flow", {**named, "grade": _THREADS, "count": rule.concurrency})
     calls, per_s = rule.rate

@@ -27,12 +27,13 @@ _EXAMINED_EVERY = 11
 class GovernedFacts(RequestFacts, Protocol):
     """The properties of a request that rules can match.
 
-    The core fills in the three attributes below from the call's context.
+    The core fills in the attributes below: `keys` only if a limit needs them.
     """
 
     lane: str
     caller: str
     caller_labels: Mapping[str, str]
+    keys: Mapping[str, str]
 
 
 class LimitedRequest:

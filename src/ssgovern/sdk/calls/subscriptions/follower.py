@@ -34,7 +34,8 @@ from ssgovern.sdk.client.following.watch import ShardPattern, Watch
 from ssgovern.sdk.client.following.watches import Watches
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.client.values import Change
-from ssgovern.sdk.rules.language.model import LimitRule, RuleSet
+from ssgovern.sdk.rules.language import roles
+from ssgovern.sdk.rules.language.model import LimitRule, RuleDocument, RuleSet
 
 _logger = logging.getLogger("ssgovern.calls")
 
@@ -122,7 +123,7 @@ class ServiceFollower:
             self.key,
             self._on_rules,
             labels=self._labels,
-            warning_of=missing_fallbacks if isinstance(subject, CallTarget) else lambda _: "",
+            warning_of=partial(_warning_of, subject),
         )
         try:
             if isinstance(subject, CallTarget) and subject.form != "block":
@@ -309,3 +310,11 @@ class ServiceFollower:
     def on_ended(self) -> None:
         """Wake the task, which handles the error."""
         self._changed.set()
+
+
+def _warning_of(subject: CallTarget | ServiceGuard, document: RuleDocument) -> str:
+    """Describe what a document needs from this program's code, and the program lacks."""
+    if document.kind != "limit":
+        return missing_fallbacks(document) if isinstance(subject, CallTarget) else ""
+    applied = (plan for plan in subject.limits if plan.rule.document == document.title)
+    return roles.lacking_keys(sorted({name for plan in applied for name in plan.missing_keys()}))

@@ -58,6 +58,7 @@ ENVOY = Enforcer(
         *XDS_GAPS,
         Gap("wait", "limit.wait", "a call over the limit is rejected at once"),
         Gap("adaptive", "limit.adaptive"),
+        Gap("application-key", "limit.by", when=lambda r: any(k.startswith("key:") for k in r.by)),
         Gap("concurrency-by", "limit.by", when=lambda r: r.concurrency and r.by),
         Gap(
             "concurrency-answer",
@@ -92,7 +93,7 @@ ENVOY = Enforcer(
         "call.retry.on": Text("`timeout` goes with `reset`", "`timeout` 随 `reset` 生效"),
         "call.balance.by": Text("`weighted-random` is round robin", "`weighted-random` 为加权轮询"),
         "call.balance.warmup": Text("Not with `hash`", "不能与 `hash` 同用"),
-        "limit.by": Text("Not with `concurrency`", "不能与 `concurrency` 同用"),
+        "limit.by": Text("Not with `concurrency` or `key:`", "不能与 `concurrency` 或 `key:` 同用"),
         "limit.answer": Text(
             "With `concurrency`, only a status", "与 `concurrency` 同用时只有状态码"
         ),

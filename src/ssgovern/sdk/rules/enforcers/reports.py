@@ -11,7 +11,7 @@ from zlib import crc32
 from ssgovern.sdk.rules.enforcers.dubbo import DUBBO
 from ssgovern.sdk.rules.enforcers.envoy import ENVOY
 from ssgovern.sdk.rules.enforcers.grpc import GRPC
-from ssgovern.sdk.rules.enforcers.sdk import DEFAULT_MARKS, KNOWN_FEATURES, MARKS, SDK
+from ssgovern.sdk.rules.enforcers.sdk import DEFAULT_MARKS, KEYS, KNOWN_FEATURES, MARKS, SDK
 from ssgovern.sdk.rules.enforcers.sentinel import SENTINEL
 from ssgovern.sdk.rules.enforcers.starter import (
     BASIC_STARTER,
@@ -43,9 +43,9 @@ _PROXIES = {"gateway": "is:envoy", "sidecar": "is:envoy", "grpc": "is:grpc"}
 REPORTED_BY_SDK = ("is:sdk", *KNOWN_FEATURES)
 POLLER = "polls"
 """The feature of every polling program."""
-_STATED_FEATURES = ("lane", "switch", "route", "call", MARKS, DEFAULT_MARKS)
+_STATED_FEATURES = ("lane", "switch", "route", "call", MARKS, DEFAULT_MARKS, KEYS)
 _POLLER_DETAIL = re.compile(r"(off|no-timeouts|no-retries):[!-~]{1,48}")
-_NAMED = re.compile(r"(beside:[\w+]{1,48}|no-fallback):(.+)")
+_NAMED = re.compile(r"(beside:[\w+]{1,48}|no-fallback|no-key):(.+)")
 _PLACE = re.compile(r"serves:(.+):([0-9]{1,5})")
 _UNNAMED = "*"
 """Stands for every name, once a program has reported too many."""
@@ -102,6 +102,11 @@ def bypassing_clients(reported: Collection[str], service: str) -> list[str]:
 def lacks_fallback(reported: Collection[str], name: str) -> bool:
     """Whether a starter has reported that its application lacks a fallback."""
     return bool({_UNNAMED, roles.checksum(name)} & {*values_of("no-fallback", reported)})
+
+
+def lacks_key(reported: Collection[str], service: str, name: str) -> bool:
+    """Whether a starter has reported that its application supplies no such key for a service."""
+    return bool({_UNNAMED, roles.checksum(f"{service}/{name}")} & {*values_of("no-key", reported)})
 
 
 def enforcers_of(reported: Collection[str]) -> list[Enforcer]:

@@ -6,13 +6,14 @@ from ssgovern.bilingual import Text
 from ssgovern.sdk.rules.enforcers.support import Enforcer
 from ssgovern.sdk.rules.language.fields import TRAFFIC_KINDS, used_fields
 from ssgovern.sdk.rules.language.matching import is_template
-from ssgovern.sdk.rules.language.model import CallRule, RuleDocument, paths_of
+from ssgovern.sdk.rules.language.model import CallRule, RuleDocument, key_names, paths_of
 
+IN_LIMITS = Text("In limits", "用于限流")
 SDK = Enforcer(
     "SDK",
     {
         "": "name note on until order",
-        "match": "caller caller-labels method path rpc headers query cookies ip lane any not",
+        "match": "caller caller-labels method path rpc headers query cookies keys ip lane any not",
         "route": "to split sticky otherwise",
         "route.mirror": "to share",
         "route.fault": "share delay answer",
@@ -30,7 +31,10 @@ SDK = Enforcer(
         "lane": "members otherwise",
         "lane.enter": "at match share sticky",
     },
-    conditions={"match.ip": Text("For incoming requests", "用于收到的请求")},
+    conditions={
+        "match.ip": Text("For incoming requests", "用于收到的请求"),
+        "match.keys": IN_LIMITS,
+    },
 )
 _NEWER_FIELDS = {
     "mirror": "route.mirror",
@@ -44,6 +48,8 @@ MARKS = "marked"
 """The feature of a client whose breakers and retries can count marked failures."""
 DEFAULT_MARKS = "marked-2"
 """The feature of a client whose breakers count marked failures unless their rule forbids it."""
+KEYS = "keys"
+"""The feature of a client that can read a limit which names an application's key."""
 KNOWN_FEATURES = (
     *TRAFFIC_KINDS,
     *_NEWER_FIELDS,
@@ -51,6 +57,7 @@ KNOWN_FEATURES = (
     "path-template",
     MARKS,
     DEFAULT_MARKS,
+    KEYS,
 )
 """The features that this release can read."""
 
@@ -69,6 +76,8 @@ def features_of(document: RuleDocument) -> set[str]:
         retried = rule.retry.on if isinstance(rule, CallRule) and rule.retry else ()
         if "breaker.failure.marked" in used or "marked" in retried:
             features.add(MARKS)
+        if key_names([rule]):
+            features.add(KEYS)
         if any(map(is_template, paths_of(rule))):
             features.add("path-template")
     return features

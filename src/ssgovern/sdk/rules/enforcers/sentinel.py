@@ -13,7 +13,7 @@ SENTINEL = Enforcer(
     "Sentinel",
     {
         "": "name note on until order",
-        "match": "caller method path rpc headers query cookies any not",
+        "match": "caller method path rpc headers query cookies keys any not",
         "limit": "at by rate burst concurrency wait",
         "breaker": "level open-for longest",
         "breaker.failure": "status errors slower-than",
@@ -29,6 +29,7 @@ SENTINEL = Enforcer(
         **dict.fromkeys(("match.any", "match.not"), _OF_CALLERS),
         **dict.fromkeys(("match.headers", "match.query", "match.cookies"), _AT_GATEWAY),
         **dict.fromkeys(("breaker.failure.status", "breaker.failure.errors"), _SLOW),
+        "match.keys": Text("Only one `origin`", "仅限一个 `origin`"),
         "match.method": Text("For Feign", "用于 Feign"),
         "limit.by": Text("One key", "仅限一个键"),
         "limit.rate": Text(

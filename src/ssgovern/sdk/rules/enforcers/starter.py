@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from ssgovern.bilingual import Text
+from ssgovern.sdk.rules.enforcers.sdk import IN_LIMITS
 from ssgovern.sdk.rules.enforcers.support import Enforcer, Gap
 from ssgovern.sdk.rules.language.model import LimitRule
 
@@ -33,6 +34,7 @@ _OBEYS = {
     "lane.enter": "at match share sticky",
 }
 _OBEYS_IN_FULL = {
+    "match": f"{_OBEYS['match']} keys",
     "route.fault": "share delay answer",
     "call.balance": "by key near spill-at warmup",
     "limit": "at by rate burst concurrency wait shared alone answer",
@@ -80,7 +82,7 @@ STARTER = Enforcer(
     "Starter",
     _OBEYS | _OBEYS_IN_FULL,
     (*_GAPS, Gap("loop-lag", "limit.adaptive.loop-lag", "only the latency counts")),
-    {"match.ip": Text("For incoming requests", "用于收到的请求")},
+    {"match.ip": Text("For incoming requests", "用于收到的请求"), "match.keys": IN_LIMITS},
 )
 
 

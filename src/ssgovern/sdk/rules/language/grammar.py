@@ -123,6 +123,14 @@ def _key(value: object) -> str:
     )(f"{source}{colon}{name.lower() if source == 'header' else name}")
 
 
+_key_name = shaped(model.KEY_NAME.pattern, "a name such as tenant, or an argument's position")
+
+
+def _limit_key(value: object) -> str:
+    source, _, name = text(value).partition(":")
+    return f"key:{_key_name(name.strip())}" if source.strip().lower() == "key" else _key(value)
+
+
 def _until(value: object) -> float:
     spelled = text(value)
     try:
@@ -198,6 +206,9 @@ MATCH: Fields = {
     ),
     "query": Field("query", _labels, Text("Query parameters", "查询参数")),
     "cookies": Field("cookies", _labels, Text("Cookies", "Cookie")),
+    "keys": Field(
+        "keys", by_name(_key_name, _patterns), Text("Application's keys", "应用提供的键")
+    ),
     "ip": Field("ip", several(_network), Text("Client addresses", "客户端地址")),
     "lane": Field("lane", _patterns, Text("Lanes", "泳道")),
     "any": Field("any", several(_match), Text("Alternatives", "任一条件")),
@@ -460,14 +471,14 @@ _LIMIT: Fields = {
     ),
     "by": Field(
         "by",
-        several(_key),
+        several(_limit_key),
         Text("User key", "用户标识"),
         Text(
             "For a limit per user, name what identifies a user, such as header:x-user."
-            " Behind an API key, that is header:ssg-consumer. Empty: all requests"
-            " count together.",
+            " Behind an API key, that is header:ssg-consumer, and key:tenant is a value that"
+            " the application supplies. Empty: all requests count together.",
             "按用户限流时，填写区分用户的依据，例如 header:x-user；使用 API 密钥时为 "
-            "header:ssg-consumer。留空则所有请求合并计数。",
+            "header:ssg-consumer；key:tenant 表示应用提供的值。留空则所有请求合并计数。",
         ),
     ),
     "rate": Field(

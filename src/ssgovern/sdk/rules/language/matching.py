@@ -48,6 +48,8 @@ def compile_match(match: Match) -> Predicate:
         tests += [_on(methodcaller(lookup, name), compile_patterns(each)) for name, each in labels]
     if match.caller_labels:
         tests.append(_on(attrgetter("caller_labels"), compile_labels(match.caller_labels)))
+    if match.keys:
+        tests.append(_on(attrgetter("keys"), compile_labels(match.keys)))
     if match.ip:
         tests.append(_ip_test(match.ip))
     if match.any:
@@ -117,6 +119,8 @@ def compile_key(key: Key) -> Callable[[RequestFacts], str | None]:
     if key == "ip":
         return lambda request: _folded(ip) if ":" in (ip := request.ip) else ip
     source, _, name = key.partition(":")
+    if source == "key":
+        return lambda request: request.keys.get(name)
     return methodcaller(source, name) if name else attrgetter(source)
 
 

@@ -6,6 +6,7 @@ values; `grammar.py` does that. docs/en/guides/traffic/rules.md describes every 
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from typing import Literal, NamedTuple, TypeVar
@@ -31,8 +32,10 @@ Labels = tuple[tuple[str, Patterns], ...]
 """Conditions on labels, as (label name, patterns) pairs sorted by name. All must hold."""
 Key = str
 """A property of a request: `caller`, `ip`, `path`, `lane`, `header:NAME` (in lower case),
-`query:NAME` or `cookie:NAME`.
+`query:NAME` or `cookie:NAME`. A limit may also count by `key:NAME`, which the application supplies.
 """
+KEY_NAME = re.compile(r"[A-Za-z0-9_.-]{1,64}")
+"""The NAME of `key:NAME`. Digits stand for the position of an argument, from 0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -50,6 +53,8 @@ class Match:
     """Names are in lower case."""
     query: Labels = ()
     cookies: Labels = ()
+    keys: Labels = ()
+    """Conditions on values that the application supplies. Only limits have them."""
     ip: tuple[str, ...] = ()
     """Networks, such as `10.0.0.0/8`. The address must be in one."""
     lane: Patterns = ()
@@ -380,6 +385,11 @@ class LaneRule(Rule):
     """
     otherwise: Literal["baseline", "fail"] = "baseline"
 
+    @property
+    def draws_share(self) -> bool:
+        """Whether the lane receives a share of ordinary users, who must not wait for a member."""
+        return any(entrance.share < 1.0 for entrance in self.enter)
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class KeyCheck:
@@ -587,6 +597,16 @@ def matches_of(rule: Rule) -> Iterator[Match]:
         match = left.pop()
         yield match
         left += [*match.any, *([] if match.not_ is None else [match.not_])]
+
+
+def key_names(rules: Iterable[Rule]) -> tuple[str, ...]:
+    """Return the names of the application's keys that rules match on or count by."""
+    names: set[str] = set()
+    for rule in rules:
+        names.update(name for match in matches_of(rule) for name, _ in match.keys)
+        by = rule.by if isinstance(rule, LimitRule) else ()
+        names.update(key.removeprefix("key:") for key in by if key.startswith("key:"))
+    return tuple(sorted(names))
 
 
 def paths_of(rule: Rule) -> Iterator[str]:

@@ -176,7 +176,7 @@ def _document(data: object) -> tuple[RuleDocument, list[RuleSyntaxError]]:
         place: dict[str, Any] = {"document": empty.title, "position": index + 1, **hosts}
         try:
             with inside("rules", index):
-                rule = replace(RULES[empty.kind](each), **place)
+                rule = replace(_rule(empty.kind, each), **place)
                 if rules.setdefault(rule.id, rule) is not rule:
                     raise RuleSyntaxError(InputProblem.SAME_NAME(rule.id), "name")
         except RuleSyntaxError as fault:
@@ -187,6 +187,13 @@ def _document(data: object) -> tuple[RuleDocument, list[RuleSyntaxError]]:
     return replace(empty, rules=tuple(rules.values())), faults
 
 
+def _rule(kind: str, data: object) -> model.Rule:
+    rule = RULES[kind](data)
+    if kind != "limit" and model.key_names([rule]):
+        raise RuleSyntaxError("only a limit can match by 'keys'")
+    return rule
+
+
 def _lane(data: object) -> RuleDocument:
-    rule = RULES["lane"](data)
+    rule = _rule("lane", data)
     return RuleDocument(kind="lane", service=EVERY_SERVICE, part=rule.name, rules=(rule,))

@@ -31,6 +31,7 @@ from ssgovern.sdk.rules.language.model import (
     SplitSide,
     SwitchRule,
 )
+from ssgovern.sdk.rules.language.paused import with_paused
 from ssgovern.sdk.rules.language.request import PlainRequest, RequestFacts
 
 
@@ -88,6 +89,7 @@ def holds(match: Match, request: RequestFacts) -> bool:
         and all(fits(each, request.header(name)) for name, each in match.headers)
         and all(fits(each, request.query(name)) for name, each in match.query)
         and all(fits(each, request.cookie(name)) for name, each in match.cookies)
+        and has_labels(match.keys, request.keys)
         and (not match.ip or any(address and address in ip_network(each) for each in match.ip))
         and (not match.any or any(holds(each, request) for each in match.any))
         and (match.not_ is None or not holds(match.not_, request))
@@ -140,6 +142,7 @@ def decide(
 
     The rules are considered in the order in which the caller and the callee apply them.
     """
+    rules = replace(rules, lanes=tuple(with_paused(rules.lanes, instances)))
     entered, may_enter = _enter(rules, request, request.caller)
     if entered is not None:
         request = replace(request, lane=entered.name)

@@ -45,6 +45,10 @@ class RequestFacts(Protocol):
     def lane(self) -> str:
         """The lane that the request is in."""
 
+    @property
+    def keys(self) -> Mapping[str, str]:
+        """The values that the application has supplied for limits, by name."""
+
     def header(self, name: str, /) -> str | None:
         """Return the header or gRPC metadata with this lower-case name, or None."""
 
@@ -69,6 +73,7 @@ class PlainRequest:
     headers: Mapping[str, str] = field(default_factory=dict)
     parameters: Mapping[str, str] = field(default_factory=dict)
     cookies: Mapping[str, str] = field(default_factory=dict)
+    keys: Mapping[str, str] = field(default_factory=dict)
 
     def header(self, name: str, /) -> str | None:
         """Return a header, or None."""

@@ -12,6 +12,7 @@ from zlib import crc32
 
 LATE_TIMEOUTS = "late-timeouts"
 """The program has a gRPC library whose time-outs the agent must pad."""
+_LACKING = "lacks the key "
 
 
 class StatedPlace(NamedTuple):
@@ -36,6 +37,16 @@ def calling_as(service: str) -> str:
 def having(fallback: str) -> str:
     """Return the role of a client that has registered a fallback."""
     return f"has:{checksum(fallback)}"
+
+
+def lacking_keys(names: Collection[str]) -> str:
+    """Return the warning with which a client reports a document whose keys it does not supply."""
+    return _LACKING + ", ".join(names) if names else ""
+
+
+def keys_lacked(warning: str) -> list[str]:
+    """Return the names in a warning of `lacking_keys`."""
+    return warning.removeprefix(_LACKING).split(", ") if warning.startswith(_LACKING) else []
 
 
 def serving_at(service: str, host: str, port: int) -> str:

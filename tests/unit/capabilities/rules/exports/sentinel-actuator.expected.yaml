@@ -5,8 +5,7 @@
 # rule 6 (GET:http://localhost:8080/slow): left out: localhost is an address and not a name, so no rule governs it
 # rule 7 (system): not carried over: highestSystemLoad; an adaptive limit protects a process
 # rule 7 (system): avgRt became an adaptive limit, which keeps the median and not the mean
-# rule 8 (GET:/items): turned off: in 'by', name the header or query parameter of its argument
-# rule 8 (GET:/items): not carried over: paramFlowItemList
+# rule 8 (GET:/items): turned off: only a guarded method has arguments, counted from the first. In place of key:argument-0, name a header, a query parameter, or a key that the application supplies
 kind: limit
 service: web
 rules:
@@ -15,10 +14,21 @@ rules:
   rate: 40/s
 - name: system avgRt
   adaptive: {median: 80ms}
-- name: GET:/items
-  match: {method: GET, path: /items}
+- name: GET:/items for vip
   on: false
-  by: ['query:argument-0']
+  match:
+    method: GET
+    path: /items
+    keys: {argument-0: vip}
+  rate: 100/s
+- name: GET:/items
+  match:
+    method: GET
+    path: /items
+    keys:
+      argument-0: ['*', '!vip']
+  by: ['key:argument-0']
+  on: false
   rate: 10/s
 ---
 kind: limit

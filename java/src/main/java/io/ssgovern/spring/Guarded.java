@@ -17,6 +17,9 @@ import java.lang.annotation.Target;
  * <p>A call that returns a {@code CompletableFuture}, {@code Mono} or {@code Flux} lasts until that
  * completes. A call is never interrupted or repeated. As with {@code Transactional}, a call from
  * the bean itself is not guarded.
+ *
+ * <p>A limit can count by an argument: {@code by: key:id} by its name, or {@code by: key:0} by its
+ * position.
  */
 @Documented
 @Target(ElementType.METHOD)

@@ -20,6 +20,7 @@ import java.util.HashSet;
 import java.util.List;
 import java.util.Map;
 import java.util.Set;
+import java.util.TreeSet;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.LongAdder;
 import java.util.function.Consumer;
@@ -114,6 +115,7 @@ public final class Guard {
     final List<Rules.Switch> switches = new ArrayList<>();
     final List<Rules.Route> routes = new ArrayList<>();
     final List<Limit> limits = new ArrayList<>();
+    final Set<String> keyNames = new TreeSet<>();
     final List<BreakerGroup> ofService = new ArrayList<>();
     final List<BreakerGroup> ofMethods = new ArrayList<>();
 
@@ -123,6 +125,7 @@ public final class Guard {
 
   public final String name;
   final CallRuntime runtime;
+  final KeySources keys;
   volatile Plan plan = new Plan();
 
   /** Whether there are instances to which {@code probe.http} can be sent. */
@@ -145,11 +148,13 @@ public final class Guard {
       String name,
       Place place,
       CallRuntime runtime,
+      KeySources keys,
       Function<LimitRule, Limiter> shared,
       Consumer<Circuit> httpProbes) {
     this.name = name;
     this.place = place;
     this.runtime = runtime;
+    this.keys = keys;
     this.shared = shared;
     this.httpProbes = httpProbes;
     configure(Target.UNKNOWN.rules);
@@ -163,6 +168,19 @@ public final class Guard {
   /** Whether any limit is in force. */
   public boolean hasLimits() {
     return !plan.limits.isEmpty();
+  }
+
+  /** Returns the keys that limits name, and that the application never supplies here. */
+  public List<String> missingKeys() {
+    return plan.keyNames.stream()
+        .filter(key -> !keys.supplies(this, key))
+        .collect(Collectors.toList());
+  }
+
+  /** With one counter for everybody, a limit with a misspelt key would stop the whole service. */
+  boolean hasKeysOf(LimitRule rule) {
+    return rule.keyNames.isEmpty()
+        || rule.keyNames.stream().allMatch(key -> keys.supplies(this, key));
   }
 
   /** Returns the ids of the limits and breakers in force. */
@@ -183,16 +201,15 @@ public final class Guard {
 
   /** Reports what the rules have decided since the last call, and how many breakers are open. */
   public void report(Recorder recorder, long timeMs, Samples samples) {
-    tallies.forEach(
-        (rule, each) -> {
-          long passed = each.passed.sum() - each.reportedPassed;
-          long refused = each.refused.sum() - each.reportedRefused;
-          each.reportedPassed += passed;
-          each.reportedRefused += refused;
-          if (passed + refused > 0) {
-            recorder.addRule(timeMs, place == Place.INCOMING ? "" : name, rule, passed, refused);
-          }
-        });
+    tallies.forEach((rule, each) -> {
+      long passed = each.passed.sum() - each.reportedPassed;
+      long refused = each.refused.sum() - each.reportedRefused;
+      each.reportedPassed += passed;
+      each.reportedRefused += refused;
+      if (passed + refused > 0) {
+        recorder.addRule(timeMs, place == Place.INCOMING ? "" : name, rule, passed, refused);
+      }
+    });
     for (BreakerGroup group : breakers.values()) {
       if (!group.opened().isEmpty()) {
         String what = isOfInstances(group.rule()) ? "instances.ejected" : "breakers.open";
@@ -264,6 +281,7 @@ public final class Guard {
       limit.rule = rule;
       limits.put(identity, limit);
       next.limits.add(limit);
+      next.keyNames.addAll(rule.keyNames);
     }
     gone.values().forEach(each -> each.limiter.close());
   }

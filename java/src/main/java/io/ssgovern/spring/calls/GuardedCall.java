@@ -56,10 +56,10 @@ public final class GuardedCall {
   /** {@code route} is the path's template, or empty if the client does not know it. */
   GuardedCall(Guard guard, Facts facts, String route, double timeoutS, boolean isOfGateway) {
     this.guard = guard;
-    this.facts = facts;
     this.route = route;
     this.isOfGateway = isOfGateway;
     plan = guard.plan;
+    this.facts = plan.keyNames.isEmpty() ? facts : guard.keys.addTo(facts, plan.keyNames);
     taken = new String[plan.limits.size()];
     admittedS = guard.runtime.nowS();
     deadlineS = admittedS + timeoutS;
@@ -208,7 +208,9 @@ public final class GuardedCall {
     while (nextLimit < taken.length) {
       Guard.Limit limit = plan.limits.get(nextLimit++);
       LimitRule rule = limit.rule;
-      if (!rule.match.test(facts) || !isOfGateway && "gateway".equals(rule.at)) {
+      if (!rule.match.test(facts)
+          || !isOfGateway && "gateway".equals(rule.at)
+          || !guard.hasKeysOf(rule)) {
         continue;
       }
       String key = rule.keyOf(facts);

@@ -2,6 +2,7 @@ package io.ssgovern.spring.methods;
 
 import io.ssgovern.spring.Guarded;
 import io.ssgovern.spring.nodes.Follower;
+import io.ssgovern.spring.nodes.Subscription;
 import java.lang.reflect.Method;
 import java.util.Collections;
 import java.util.Map;
@@ -24,7 +25,7 @@ import org.springframework.core.annotation.AnnotatedElementUtils;
 
 /**
  * Checks every {@link Guarded} at start-up, also on lazy and scoped beans, and fetches its rules
- * ahead of the first call.
+ * ahead of the first call. It also finds the keys that the application supplies for limits.
  */
 public final class GuardedBeans implements SmartInitializingSingleton {
   private static final Log LOG = LogFactory.getLog(GuardedBeans.class);
@@ -54,6 +55,23 @@ public final class GuardedBeans implements SmartInitializingSingleton {
     for (String name : beans.getBeanNamesForType(Object.class)) {
       annotationsOf(name).forEach((method, each) -> adopt(name, new GuardedMethod(method, each)));
     }
+    if (isOn) {
+      beans.getBeanProvider(Follower.class).ifAvailable(this::addKeys);
+    }
+  }
+
+  /** A report cannot be taken back, so this runs once all arguments are known. */
+  private void addKeys(Follower follower) {
+    LimitKeyBeans.addTo(follower.keys, beans);
+    follower.listen(target -> {
+      if (target.rules.limits.stream().anyMatch(limit -> !limit.keyNames.isEmpty())) {
+        follower.subscriptions().forEach(service -> reportMissingKeys(follower, service));
+      }
+    });
+  }
+
+  private static void reportMissingKeys(Follower follower, Subscription service) {
+    service.missingKeys().forEach(key -> follower.features.addMissingKey(service.service, key));
   }
 
   private void adopt(String bean, GuardedMethod method) {
@@ -69,6 +87,7 @@ public final class GuardedBeans implements SmartInitializingSingleton {
               + " post-processor needs it, inject it there with @Lazy");
     }
     Follower follower = beans.getBean(Follower.class);
+    follower.keys.addArguments(method.name, method.positions.keySet());
     follower.follow(method.name).block();
     follower.features.add("blocks");
   }

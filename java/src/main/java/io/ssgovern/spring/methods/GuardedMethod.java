@@ -8,6 +8,8 @@ import java.lang.reflect.Method;
 import java.lang.reflect.Modifier;
 import java.lang.reflect.Type;
 import java.util.Arrays;
+import java.util.HashMap;
+import java.util.Map;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionStage;
@@ -15,6 +17,7 @@ import java.util.concurrent.Future;
 import java.util.stream.Collectors;
 import org.reactivestreams.Publisher;
 import org.springframework.aop.support.AopUtils;
+import org.springframework.core.DefaultParameterNameDiscoverer;
 import org.springframework.core.KotlinDetector;
 import org.springframework.core.ReactiveAdapterRegistry;
 import org.springframework.core.ResolvableType;
@@ -37,6 +40,9 @@ final class GuardedMethod {
   final Facts.Message message;
   final Shape shape;
 
+  /** The position of each argument, by its position as a text and, if known, by its name. */
+  final Map<String, Integer> positions = new HashMap<>();
+
   private final Method method;
   private final Class<?>[] failures;
 
@@ -56,8 +62,24 @@ final class GuardedMethod {
     } else if (!name.matches("[^\\s\\p{Cntrl}*?]{1,512}") || name.matches(".*(@@|\\$\\{).*")) {
       throw mistake("\"" + name + "\" cannot be the service of a rule; use a name such as mysql");
     }
+    String[] names = new DefaultParameterNameDiscoverer().getParameterNames(method);
+    for (int index = 0; index < method.getParameterCount(); index++) {
+      positions.put(Integer.toString(index), index);
+      if (names != null) {
+        positions.put(names[index], index);
+      }
+    }
     shape = shapeOf(method.getReturnType());
     fallback = guarded.fallback().isEmpty() ? null : findFallback(guarded.fallback());
+  }
+
+  /** Returns one call as rules see it. Its arguments are read only for a limit with a key. */
+  Facts.Message messageFor(Object[] arguments) {
+    return message.withArguments(() -> {
+      Map<String, Object> values = new HashMap<>();
+      positions.forEach((key, index) -> values.put(key, arguments[index]));
+      return values;
+    });
   }
 
   /** Returns the type of the result, or of each of its elements. */

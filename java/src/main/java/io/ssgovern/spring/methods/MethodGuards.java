@@ -61,13 +61,12 @@ final class MethodGuards implements MethodInterceptor {
         subscription
             .whenReady()
             .thenMany(
-                Flux.deferContextual(
-                    view ->
-                        callReactive(
-                            method,
-                            subscription,
-                            invocation,
-                            CallContextHolder.context(view, ofThread))));
+                Flux.deferContextual(view ->
+                    callReactive(
+                        method,
+                        subscription,
+                        invocation,
+                        CallContextHolder.context(view, ofThread))));
     if (method.shape == Shape.FLUX) {
       return results;
     }
@@ -83,7 +82,7 @@ final class MethodGuards implements MethodInterceptor {
     if (mayWait) {
       subscription.awaitReady();
     }
-    GuardedCall call = begin(method, subscription, CallContextHolder.context());
+    GuardedCall call = begin(method, subscription, invocation, CallContextHolder.context());
     if (mayWait) {
       Waits.block(call);
     } else {
@@ -110,7 +109,7 @@ final class MethodGuards implements MethodInterceptor {
       Subscription subscription,
       MethodInvocation invocation,
       CallContext context) {
-    GuardedCall call = begin(method, subscription, context);
+    GuardedCall call = begin(method, subscription, invocation, context);
     Mono<Void> admitted = Waits.reactive(call);
     if (method.shape == Shape.FUTURE && call.ticket() != null) {
       // Such a method may block before it returns its future.
@@ -124,14 +123,13 @@ final class MethodGuards implements MethodInterceptor {
         .doOnNext(each -> hasAnswered.set(true))
         .doOnComplete(() -> call.end(200, null))
         .doOnError(error -> method.end(call, error))
-        .doOnCancel(
-            () -> {
-              // Otherwise a breaker would never close for callers that read only a first element.
-              if (hasAnswered.get()) {
-                call.end(200, null);
-              }
-              call.end();
-            });
+        .doOnCancel(() -> {
+          // Otherwise a breaker would never close for callers that read only a first element.
+          if (hasAnswered.get()) {
+            call.end(200, null);
+          }
+          call.end();
+        });
   }
 
   private Flux<Object> run(GuardedMethod method, GuardedCall call, MethodInvocation invocation) {
@@ -153,10 +151,14 @@ final class MethodGuards implements MethodInterceptor {
         ((ProxyMethodInvocation) invocation).invocableClone());
   }
 
-  private GuardedCall begin(GuardedMethod method, Subscription subscription, CallContext context) {
+  private GuardedCall begin(
+      GuardedMethod method,
+      Subscription subscription,
+      MethodInvocation invocation,
+      CallContext context) {
+    Facts.Message message = method.messageFor(invocation.getArguments());
     Facts facts =
-        new Facts(
-            method.message, follower.get().caller.name, follower.get().caller.labels, context.lane);
+        new Facts(message, follower.get().caller.name, follower.get().caller.labels, context.lane);
     SentCall record =
         follower
             .get()

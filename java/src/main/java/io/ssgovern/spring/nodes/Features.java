@@ -38,6 +38,7 @@ public final class Features {
         "retries",
         "marked",
         "marked-2",
+        "keys",
         FULL);
   }
 
@@ -68,6 +69,17 @@ public final class Features {
   public void addMissingFallback(String name) {
     if (addNamed("no-fallback:", "", name)) {
       LOG.warn("a rule names the fallback " + name + ": add a CallFallback bean of that name");
+    }
+  }
+
+  /** Reports that a limit of a service names a key which this application does not supply. */
+  public void addMissingKey(String service, String name) {
+    if (addNamed("no-key:", "", service + "/" + name)) {
+      LOG.warn(
+          String.format(
+              "a limit of %s is not enforced, because it needs the key %s: add a LimitKey bean of"
+                  + " that name, or name an argument of the guarded method",
+              service, name));
     }
   }
 

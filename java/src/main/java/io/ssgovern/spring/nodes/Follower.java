@@ -1,6 +1,7 @@
 package io.ssgovern.spring.nodes;
 
 import io.ssgovern.spring.SsGovernProperties;
+import io.ssgovern.spring.calls.KeySources;
 import io.ssgovern.spring.calls.Target;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.records.Kind;
@@ -56,6 +57,7 @@ public final class Follower implements AutoCloseable {
 
   public final Lease lease;
   public final Features features;
+  public final KeySources keys = new KeySources(LOG::warn);
   public final Recorder recorder;
   public final String host = hostName();
   public final String pid = ManagementFactory.getRuntimeMXBean().getName().split("@")[0];

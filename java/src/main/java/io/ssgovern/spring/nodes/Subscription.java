@@ -127,6 +127,15 @@ public final class Subscription {
         : Arrays.asList(callee.guard, block);
   }
 
+  /** Returns the keys that the application lacks for the limits which it has begun to apply. */
+  public Set<String> missingKeys() {
+    Set<String> names = new HashSet<>();
+    guards().stream()
+        .filter(guard -> isGuarding || guard.place == Guard.Place.BLOCK)
+        .forEach(guard -> names.addAll(guard.missingKeys()));
+    return names;
+  }
+
   boolean isOnlyBlock() {
     return block != null && !isGuarding;
   }
@@ -193,6 +202,7 @@ public final class Subscription {
         service,
         place,
         RealRuntime.INSTANCE,
+        follower.keys,
         shared::limiter,
         open -> follower.probes.start(callee, open));
   }

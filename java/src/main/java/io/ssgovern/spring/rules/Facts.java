@@ -6,6 +6,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import java.util.regex.Pattern;
 
 /** A request as rules see it. Mirrors the SDK's {@code hooks/facts.py}. */
@@ -17,12 +18,22 @@ public final class Facts {
   public final Map<String, String> labels;
   public final String lane;
 
+  /** The values that the application has supplied for limits. */
+  private Map<String, String> keys = Collections.emptyMap();
+
   /** The labels are those of the caller. */
   public Facts(Message message, String caller, Map<String, String> labels, String lane) {
     this.message = message;
     this.caller = caller;
     this.labels = labels;
     this.lane = lane;
+  }
+
+  /** Returns the same request with the values that the application supplies for limits. */
+  public Facts withKeys(Map<String, String> supplied) {
+    Facts keyed = new Facts(message, caller, labels, lane);
+    keyed.keys = supplied;
+    return keyed;
   }
 
   /** The parts that an HTTP library supplies. The path is decoded, and the query is not. */
@@ -40,6 +51,8 @@ public final class Facts {
     private String mappedPath;
 
     private boolean isBound;
+
+    private Supplier<Map<String, Object>> arguments = Collections::emptyMap;
 
     /** {@code headers} returns all values of a header, and {@code query} may be null. */
     public Message(
@@ -93,6 +106,17 @@ public final class Facts {
       return mapped;
     }
 
+    /** Returns the same call with the arguments of its method, by name and by position. */
+    public Message withArguments(Supplier<Map<String, Object>> given) {
+      Message called = copy();
+      called.arguments = given;
+      return called;
+    }
+
+    public Map<String, Object> arguments() {
+      return arguments.get();
+    }
+
     public String rpc() {
       return rpc;
     }
@@ -106,6 +130,7 @@ public final class Facts {
       copy.rpc = rpc;
       copy.mappedPath = mappedPath;
       copy.isBound = isBound;
+      copy.arguments = arguments;
       return copy;
     }
 
@@ -121,7 +146,8 @@ public final class Facts {
           : utf8(String.join("cookie".equals(name) ? "; " : ",", values));
     }
 
-    String parameter(String name) {
+    /** Returns the first query parameter with a name, or null. */
+    public String parameter(String name) {
       for (String pair : query == null ? new String[0] : query.replace('+', ' ').split("&")) {
         String[] parts = pair.split("=", 2);
         if (unquote(parts[0]).equals(name)) {
@@ -131,7 +157,8 @@ public final class Facts {
       return null;
     }
 
-    String cookie(String name) {
+    /** Returns the cookie with a name, or null. */
+    public String cookie(String name) {
       String header = header("cookie");
       for (String pair : header == null ? new String[0] : header.split(";")) {
         String[] parts = pair.split("=", 2);
@@ -155,6 +182,8 @@ public final class Facts {
         return facts -> facts.message.parameter(name);
       case "cookie":
         return facts -> facts.message.cookie(name);
+      case "key":
+        return facts -> facts.keys.get(name);
       case "label":
         return facts -> facts.labels.get(name);
       case "method":

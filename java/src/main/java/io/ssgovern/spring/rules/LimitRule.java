@@ -1,7 +1,10 @@
 package io.ssgovern.spring.rules;
 
 import io.ssgovern.spring.json.Json;
+import java.util.Collection;
 import java.util.List;
+import java.util.Set;
+import java.util.TreeSet;
 import java.util.function.Function;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
@@ -9,6 +12,7 @@ import java.util.stream.Collectors;
 /** A limit on the rate or on the concurrency of calls. */
 public final class LimitRule {
   private static final int KEY_CHARS_MAX = 128;
+  private static final String OF_APPLICATION = "key:";
 
   public final String id;
   public final Predicate<Facts> match;
@@ -17,6 +21,9 @@ public final class LimitRule {
   public final String at;
 
   public final List<String> by;
+
+  /** The application's keys that the rule matches on or counts by. */
+  public final Set<String> keyNames = new TreeSet<>();
 
   /** The calls in {@link #perS}, which is 0 unless this limits a rate. */
   public final double calls;
@@ -49,6 +56,8 @@ public final class LimitRule {
     at = rule.text("at");
     by = rule.get("by").list(Json::text);
     keys = by.stream().map(Facts::reader).collect(Collectors.toList());
+    addKeyNames(by);
+    addKeyNames(rule.get("match"));
     calls = rule.get("rate").number("calls", 0);
     perS = rule.get("rate").number("per_s", 0);
     burst = rule.get("rate").number("burst", 0);
@@ -59,6 +68,19 @@ public final class LimitRule {
     isShared = rule.flag("shared");
     alone = rule.text("alone");
     answer = Answer.read(rule.get("answer"));
+  }
+
+  private void addKeyNames(Json match) {
+    addKeyNames(match.get("values").map(patterns -> patterns).keySet());
+    for (String nested : new String[] {"any", "none"}) {
+      match.get(nested).list(inner -> inner).forEach(this::addKeyNames);
+    }
+  }
+
+  private void addKeyNames(Collection<String> read) {
+    read.stream()
+        .filter(key -> key.startsWith(OF_APPLICATION))
+        .forEach(key -> keyNames.add(key.substring(OF_APPLICATION.length())));
   }
 
   public boolean isRate() {

@@ -73,6 +73,40 @@ class GuardTest {
     assertEquals(1000, inThreads(() -> begin(guard).refusal() == null));
   }
 
+  private Guard keyed(Guard.Place place) {
+    String rate = "'rate':{'per_s':60,'calls':1,'burst':1},";
+    return runtime.guard(place, rules("limits", "'at':'callee','by':['key:id']," + rate + REJECTS));
+  }
+
+  private static boolean passes(Guard guard, Object argument) {
+    Facts.Message call =
+        Facts.Message.NONE.withArguments(() -> Collections.singletonMap("id", argument));
+    return guard.begin(CallContext.factsOf(call, "")).refusal() == null;
+  }
+
+  @Test
+  void valuesWithoutStableTextShareOneCounter() {
+    runtime.keys.addArguments("orders", Collections.singleton("id"));
+    Guard guard = keyed(Guard.Place.BLOCK);
+    assertTrue(passes(guard, 7L) && !passes(guard, "7") && passes(guard, 8));
+    assertTrue(passes(guard, new Object()) && !passes(guard, new Object()) && !passes(guard, null));
+  }
+
+  @Test
+  void limitWhoseKeyIsNeverSuppliedIsSkipped() {
+    Guard guard = keyed(Guard.Place.INCOMING);
+    assertEquals(Collections.singletonList("id"), guard.missingKeys());
+    assertTrue(begin(guard).refusal() == null && begin(guard).refusal() == null);
+  }
+
+  @Test
+  void failingKeyNeitherFailsTheRequestNorLogsItsMessage() {
+    runtime.keys.addFunction("id", facts -> Long.parseLong("secret"));
+    Guard guard = keyed(Guard.Place.INCOMING);
+    assertTrue(begin(guard).refusal() == null && begin(guard).refusal() != null);
+    assertTrue(runtime.log.get(0).endsWith("threw java.lang.NumberFormatException"));
+  }
+
   @Test
   void usedTokensStayUsedWhenTheRateChanges() throws InterruptedException {
     Guard guard = runtime.guard(Guard.Place.INCOMING, rate(10));

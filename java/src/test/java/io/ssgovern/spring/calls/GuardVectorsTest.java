@@ -42,6 +42,10 @@ class GuardVectorsTest {
     private final Map<Double, Attempts> calls = new HashMap<>();
     private Target target;
 
+    Scene() {
+      runtime.keys.addFunction("who", facts -> facts.message.header("x-user"));
+    }
+
     void play(Json step) {
       runtime.nowS = step.number("at_s");
       runtime.random = step.number("random");

@@ -1,6 +1,7 @@
 package io.ssgovern.spring.runtime;
 
 import io.ssgovern.spring.calls.Guard;
+import io.ssgovern.spring.calls.KeySources;
 import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.limits.RateLimiter;
 import io.ssgovern.spring.rules.Rules;
@@ -14,6 +15,7 @@ import java.util.concurrent.CopyOnWriteArrayList;
 /** A clock and a random number that a test sets. */
 public final class FakeRuntime implements CallRuntime {
   public final List<String> log = new CopyOnWriteArrayList<>();
+  public final KeySources keys = new KeySources(log::add);
   public volatile double nowS = 1000;
   public volatile double random;
 
@@ -25,7 +27,7 @@ public final class FakeRuntime implements CallRuntime {
 
   /** Returns a guard whose shared limits are local, and which sends no HTTP probes. */
   public Guard guard(Guard.Place place, Rules rules) {
-    Guard guard = new Guard("orders", place, this, RateLimiter::new, circuit -> {});
+    Guard guard = new Guard("orders", place, this, keys, RateLimiter::new, circuit -> {});
     guard.configure(rules);
     return guard;
   }
