@@ -222,7 +222,9 @@ PROBES = {
     "match.headers": match("headers: {x-user: ann}", "headers: {x-user: bob}"),
     "match.query": match("query: {q: a}", "query: {q: b}"),
     "match.cookies": match("cookies: {c: a}", "cookies: {c: b}"),
-    "match.keys": Probe("limit", "at: caller, rate: 1/s", "match: {keys: {tenant: a}}", passes),
+    "match.keys": Probe(
+        "limit", "at: caller, rate: 1/s, match: {keys: {a: b}}", "match: {keys: {a: c}}", passes
+    ),
     "match.ip": match("ip: 127.0.0.0/8", "ip: 10.0.0.0/8"),
     "match.lane": match("lane: NAME", "lane: other", in_lane(passes)),
     "match.any": match("any: [{caller: app}, {caller: web}]", "any: [{caller: app}]"),
