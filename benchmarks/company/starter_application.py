@@ -26,6 +26,7 @@ Part = Literal["services", "items", "lease"]
 _FEATURES = (
     "call",
     "full",
+    "keys",
     "lane",
     "marked",
     "marked-2",

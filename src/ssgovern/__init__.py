@@ -58,6 +58,7 @@ if TYPE_CHECKING:
         time_left,
     )
     from ssgovern.sdk.calls.fallbacks import fallback
+    from ssgovern.sdk.calls.limiters.keys import limit_key
     from ssgovern.sdk.client.connecting.tls import Tls
     from ssgovern.sdk.client.following.balancer import Strategy
     from ssgovern.sdk.client.following.subscription import PrefixSubscription, Subscription
@@ -200,6 +201,7 @@ __all__ = [
     "guard",
     "head",
     "lane",
+    "limit_key",
     "message_context",
     "message_headers",
     "patch",
@@ -222,6 +224,7 @@ _EXPORTS = {
         "carry current_caller current_lane current_trace_id current_xid lane time_left"
     ),
     "sdk.calls.fallbacks": "fallback",
+    "sdk.calls.limiters.keys": "limit_key",
     "sdk.client.connecting.tls": "Tls",
     "sdk.client.following.balancer": "Strategy",
     "sdk.client.following.subscription": "PrefixSubscription Subscription",

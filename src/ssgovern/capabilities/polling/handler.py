@@ -138,6 +138,8 @@ def _keep_lease(poll: Poll, asked: PollAllAsk) -> None:
     if poll.stream is not None:
         if asked.state is not None:
             poll.stream.origin = _origin_of(asked.state, poll.programs.node)
+            services = asked.state.services
+            poll.stream.lane = services.labels.get("lane", "") if services else ""
         poll.programs.streams.keep(poll.stream, poll.lease, poll.caller, asked.serial)
     elif poll.lease is not None:
         poll.programs.renewals.add(poll.lease, poll.caller)

@@ -26,6 +26,7 @@ from ssgovern.errors import SsGovernError
 from ssgovern.model import NodeId, ServiceKey, SessionId
 from ssgovern.sdk.client.operating.delivery import CONFIRM_S
 from ssgovern.server.api.http.backend import Backend
+from ssgovern.server.api.paused_members import PausedMembers
 from ssgovern.server.node.lifecycle import RunContext
 from ssgovern.server.service.access import Principal
 from ssgovern.server.service.fitness import Dismissals
@@ -94,9 +95,11 @@ class Programs:
         self.node = NodeId(context.config.node.id)
         self.cluster, self.applied = context.cluster, context.applied
         self.copies = PolledTopics(context.topics, backend.registry, self.cluster, start)
+        self._hold = context.loads.hold
         self.renewals = Renewals(backend, context.access, start)
         share = context.config.protection.share
-        self.streams = StreamLeases(self.renewals, context.loads.hold, backend.fitness, share)
+        paused = PausedMembers(self.cluster)
+        self.streams = StreamLeases(self.renewals, self._hold, backend.fitness, share, paused)
         self.reporting = ReportSettings(backend, self.copies)
         self.moves = Moves(context.loads, self.cluster, start)
         self.dismissals = Dismissals(backend.fitness)
@@ -104,7 +107,6 @@ class Programs:
         """Grows with every change of anybody's rights."""
         self.room = room
         self._admission = context.admission
-        self._hold = context.loads.hold
         self._wakeups = Wakeups()
         self._programs: dict[SessionId, Program] = {}
         self.applied.relay.append(self.copies)
@@ -114,6 +116,7 @@ class Programs:
         backend.fitness.listeners[self._on_unfit] = None
         context.access.listeners.append(self._on_rights)
         start(self._sweep())
+        start(paused.run())
         start(self.reporting.run())
         start(self.streams.watch())
         start(self.streams.renew())

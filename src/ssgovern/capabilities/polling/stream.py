@@ -138,6 +138,10 @@ class _Stream(ProgramStream):
 
     # --- ProgramStream ---------------------------------------------------------------------
 
+    @property
+    def transport(self) -> asyncio.Transport:
+        return self._socket.transport
+
     def set(self) -> None:
         self._is_woken = True
         self._advance()

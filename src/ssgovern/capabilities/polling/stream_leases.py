@@ -6,6 +6,7 @@ import asyncio
 import math
 from abc import ABC, abstractmethod
 from collections.abc import Collection
+from functools import partial
 from itertools import batched
 from typing import cast
 
@@ -13,6 +14,7 @@ from ssgovern.capabilities.polling.leases import PolledLease, Renewals
 from ssgovern.capabilities.polling.liveness import TICK_MS, Heartbeats, Liveness
 from ssgovern.core.registry.expiry_hold import ExpiryHold
 from ssgovern.sdk.client.registering.registrar import StreamGrant
+from ssgovern.server.api.paused_members import LaneMember, PausedMembers
 from ssgovern.server.service.access import Principal
 from ssgovern.server.service.fitness import Fitness
 
@@ -22,7 +24,7 @@ _REVIEWS_AT_ONCE = 512
 class ProgramStream(Heartbeats, ABC):
     """The part of a stream that its polls and the watch over its program use."""
 
-    __slots__ = ("caller", "due_ms", "lease", "renewal_ms", "serial")
+    __slots__ = ("caller", "due_ms", "lane", "lease", "renewal_ms", "serial")
 
     def __init__(self, now_ms: float, timeout_ms: float, renewal_ms: float) -> None:
         super().__init__(now_ms, timeout_ms)
@@ -32,6 +34,12 @@ class ProgramStream(Heartbeats, ABC):
         self.lease: PolledLease | None = None
         self.caller: Principal | None = None
         self.serial = 0
+        self.lane = ""
+
+    @property
+    @abstractmethod
+    def transport(self) -> asyncio.Transport:
+        """The connection."""
 
     @abstractmethod
     def set(self) -> None:
@@ -50,10 +58,16 @@ class StreamLeases:
     """The streams of one node."""
 
     def __init__(
-        self, renewals: Renewals, hold: ExpiryHold, fitness: Fitness, mass_share: float
+        self,
+        renewals: Renewals,
+        hold: ExpiryHold,
+        fitness: Fitness,
+        mass_share: float,
+        paused: PausedMembers,
     ) -> None:
         self._renewals = renewals
         self._fitness = fitness
+        self._paused = paused
         self._loop = asyncio.get_running_loop()
         self.liveness = Liveness(hold, mass_share, self.now_ms())
         self._first_due_ms = math.inf
@@ -111,7 +125,20 @@ class StreamLeases:
             await asyncio.sleep(TICK_MS / 1000.0)
             for stream in self.liveness.on_tick(self.now_ms(), is_fit=not self._fitness.reason):
                 assert isinstance(stream, ProgramStream), "only these are watched"
-                stream.close()
-                if (lease := stream.lease) is not None:
-                    grant = StreamGrant(lease.grant.secret, serial=stream.serial, is_release=True)
-                    self._renewals.add(lease, stream.caller, grant)
+                if not self._maybe_hold(stream):
+                    self._release(stream)
+
+    def _maybe_hold(self, stream: ProgramStream) -> bool:
+        """Delay the release of a lane's member, which may be paused."""
+        lease, origin = stream.lease, stream.origin
+        # Only a caller that may register the service has had its lease renewed.
+        if not (stream.lane and origin and lease and lease.renewed_s):
+            return False
+        member = LaneMember(lease.key, origin.host, int(origin.program), stream.lane)
+        return self._paused.maybe_hold(stream.transport, [member], partial(self._release, stream))
+
+    def _release(self, stream: ProgramStream) -> None:
+        stream.close()
+        if (lease := stream.lease) is not None:
+            grant = StreamGrant(lease.grant.secret, serial=stream.serial, is_release=True)
+            self._renewals.add(lease, stream.caller, grant)

@@ -69,6 +69,7 @@ from ssgovern.sdk.client.registering.registration import (
 from ssgovern.sdk.client.registering.stop_pause import default_pause_s
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.sdk.configuration.configuration import ConfigCalls
+from ssgovern.sdk.configuration.supplied import SUPPLIED
 from ssgovern.sdk.transactions.calls import TransactionCalls
 from ssgovern.wire.capability import report_request
 from ssgovern.wire.codec import (
@@ -180,7 +181,9 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         if self._upkeep is not None:
             raise ClosedError("a client can be opened only once; connect again")
         loop = asyncio.get_running_loop()
-        if self._cache_dir is not None:
+        if SUPPLIED.is_on:
+            self._session.close(ClosedError("after ssgovern.testing.supply, no client connects"))
+        elif self._cache_dir is not None:
             await self._open_cache(self._cache_dir)
         self._session.start()
         # The client outlives the request that opens it, so its tasks get an empty context.

@@ -96,7 +96,7 @@ class FollowedMatch(Body):
 
     values: Conditions = Field(
         description="patterns by key: method, path, rpc, caller, lane, header:NAME, query:NAME, "
-        "cookie:NAME or label:NAME (of the caller)"
+        "cookie:NAME, label:NAME (of the caller) or, with the feature `keys`, key:NAME"
     )
     ip: list[str] = Field(description="networks, of which one must hold the sender's address")
     any: list[FollowedMatch]

@@ -3,9 +3,10 @@
  *
  * <p>Applications use {@link io.ssgovern.spring.Guarded}, {@link io.ssgovern.spring.CallFallback},
  * {@link io.ssgovern.spring.CallRefusedException}, {@link io.ssgovern.spring.DefaultFeignFallback},
- * {@link io.ssgovern.spring.ItemChangedEvent}, {@link io.ssgovern.spring.Lanes} and {@link
- * io.ssgovern.spring.SsGovernProperties}. The packages below this one are internal. Each uses only
- * the packages before it in this list, which ArchitectureTest enforces:
+ * {@link io.ssgovern.spring.ItemChangedEvent}, {@link io.ssgovern.spring.Lanes}, {@link
+ * io.ssgovern.spring.LimitKey} and {@link io.ssgovern.spring.SsGovernProperties}. The packages
+ * below this one are internal. Each uses only the packages before it in this list, which
+ * ArchitectureTest enforces:
  *
  * <ol>
  *   <li>The core, without Spring: json, runtime, rules, limits, breakers, records, calls.

@@ -35,7 +35,7 @@ class ArchitectureTest {
   /** Their names are released, so they share the root package with the entry points. */
   private static final String INTERFACE =
       "(CallFallback|CallRefusedException|DefaultFeignFallback|Guarded|ItemChangedEvent"
-          + "|SsGovernProperties)([$].*)?";
+          + "|LimitKey|SsGovernProperties)([$].*)?";
 
   private static final JavaClasses CLASSES =
       new ClassFileImporter()
