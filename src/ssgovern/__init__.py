@@ -98,6 +98,7 @@ if TYPE_CHECKING:
         ConfigRelease,
         ConfigVersion,
     )
+    from ssgovern.sdk.election.election import Election
     from ssgovern.sdk.hooks.blocks import guard
     from ssgovern.sdk.hooks.declared.api import (
         Api,
@@ -139,6 +140,7 @@ __all__ = [
     "DeadlineExceededError",
     "Delivery",
     "Doubt",
+    "Election",
     "ErrorCode",
     "Event",
     "EventFeed",
@@ -239,6 +241,7 @@ _EXPORTS = {
     "sdk.configuration.prefix": "ConfigChange ConfigPrefix",
     "sdk.configuration.tree": "Tagged",
     "sdk.configuration.values": "Audience ConfigItem ConfigRelease ConfigVersion",
+    "sdk.election.election": "Election",
     "sdk.hooks.blocks": "guard",
     "sdk.hooks.declared.api": "Api delete get head patch post put",
     "sdk.hooks.declared.operation": "InBody InHeader InQuery",

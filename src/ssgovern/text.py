@@ -106,3 +106,10 @@ def yes_or_no(text: str) -> bool | None:
     """Parse a boolean word such as "yes" or "off". Return None if it is not one."""
     plain = text.strip().lower()
     return plain in _TRUE if plain in _TRUE | _FALSE else None
+
+
+def parse_unsigned(text: str) -> int | None:
+    """Parse an unsigned number of 64 bits; return None if it is not one."""
+    if text.isascii() and text.isdigit() and len(text) <= 20 and int(text) < 1 << 64:
+        return int(text)
+    return None

@@ -13,10 +13,10 @@ from ssgovern import limits
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.consul import ConsulSide
 from ssgovern.bridges.migrate.sides.side import FAILURES, for_each
+from ssgovern.capabilities.election.labels import SESSION
 from ssgovern.errors import PermissionDeniedError
 from ssgovern.model.session import SESSION_SECRET_BYTES
 from ssgovern.protocols.consul.bridge_gate import gate_key, gate_record
-from ssgovern.protocols.consul.labels import SESSION
 from ssgovern.protocols.consul.names import unescaped
 from ssgovern.sdk.client.registering.registrar import InstanceRef, LeaseGrant, Registrar
 from ssgovern.sdk.configuration.configuration import Configuration

@@ -19,10 +19,10 @@ from ssgovern.bridges.migrate.sides.side import NameFilter, for_each
 from ssgovern.bridges.sites.copies import origin_of
 from ssgovern.bridges.sites.sides import THIS_SITE, selects
 from ssgovern.bridges.sites.status import first_names
+from ssgovern.capabilities.election.labels import LOCK_INDEX
 from ssgovern.capabilities.rules.java.dubbo import MAPPING_GROUP
 from ssgovern.errors import NotFoundError, PermissionDeniedError, SsGovernError
 from ssgovern.model.namespaces import NAMESPACES_GROUP
-from ssgovern.protocols.consul.labels import LOCK_INDEX
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.hazards import SEVERITIES
 from ssgovern.sdk.configuration.values import ConfigItem

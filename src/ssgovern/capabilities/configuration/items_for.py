@@ -15,7 +15,7 @@ from collections.abc import Awaitable, Callable, Container, Iterable, Mapping, S
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 from google.protobuf.message import Message
 from starlette.datastructures import QueryParams
@@ -36,6 +36,7 @@ from ssgovern.model.authors import person_of
 from ssgovern.model.copies import FROM_NACOS_LABEL
 from ssgovern.model.namespaces import NAMESPACES_GROUP
 from ssgovern.model.topics import SCHEMA, topic_of
+from ssgovern.runtime import Runtime
 from ssgovern.sdk.client.capability import CapabilityClient
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers
 from ssgovern.sdk.client.registry import Registry
@@ -47,7 +48,6 @@ from ssgovern.sdk.configuration.releases import rolled_back
 from ssgovern.sdk.configuration.review import as_published
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigRelease
 from ssgovern.server.api.cluster_client import ClusterClient
-from ssgovern.server.api.http.backend import Backend
 from ssgovern.server.api.http.context import HttpPort
 from ssgovern.server.api.http.endpoints.listing import Primaries
 from ssgovern.server.api.http.request import actor_of
@@ -78,11 +78,27 @@ _Paged = (
 _Listing = _Paged | pb.ListConfigGroupsRequest
 
 
+class ItemsNode(Protocol):
+    """The parts of a node through which items are reached. See `Backend` for their meaning."""
+
+    @property
+    def services(self) -> Mapping[str, Any]:
+        """The service of each capability."""
+
+    @property
+    def runtime(self) -> Runtime:
+        """The source of time."""
+
+    @property
+    def cluster_client(self) -> ClusterClient:
+        """The client for all requests."""
+
+
 @dataclass(frozen=True, slots=True)
 class ItemsFor:
     """The items as one caller may use them. Methods raise `SsGovernError`s."""
 
-    _backend: Backend
+    _backend: ItemsNode
     _actor: Actor
     _on_written: Callable[[ServiceKey, int], None] | None = None
     _to_read: str | Guard = READ

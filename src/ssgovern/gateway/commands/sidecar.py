@@ -22,13 +22,14 @@ from ssgovern.cli.run.lifetime import announcer, first
 from ssgovern.errors import ConfigError, InvalidArgumentError
 from ssgovern.gateway.commands.options import agent_client, directory_for
 from ssgovern.gateway.envoy.bootstrap import grpc_bootstrap
-from ssgovern.model import ServiceKey
+from ssgovern.model import ServiceKey, instance_id
 from ssgovern.sdk.client.connecting.introduction import (
     RUN_LABELS_VARIABLE,
     RUN_PORT_VARIABLE,
     RUN_SERVICE_VARIABLE,
 )
 from ssgovern.sdk.client.registering.presence import Place
+from ssgovern.sdk.election.election import RUN_INSTANCE_VARIABLE
 
 if TYPE_CHECKING:
     from ssgovern.gateway.agent.agent import Agent
@@ -65,7 +66,9 @@ class ProgramProxy:
         registered_port = choice.proxy_port or choice.program_port or 0
         own = {key: str(place.get(key) or "") for key in ("version", "zone")}
         labels = {**(place.get("metadata") or {}), **{k: v for k, v in own.items() if v}}
+        own_id = instance_id(host, registered_port) if (host := place.get("host")) else ""
         self.variables = {
+            RUN_INSTANCE_VARIABLE: place.get("instance_id") or own_id,
             RUN_SERVICE_VARIABLE: service,
             RUN_PORT_VARIABLE: str(registered_port),
             RUN_LABELS_VARIABLE: urlencode(labels),

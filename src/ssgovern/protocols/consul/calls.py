@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 from ssgovern.errors import InvalidArgumentError, SsGovernError
 from ssgovern.protocols.consul import limits
-from ssgovern.protocols.consul.fields import parse_duration_ms, parse_unsigned
+from ssgovern.protocols.consul.fields import parse_duration_ms
 from ssgovern.protocols.consul.filters import Predicate, compile_filter
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.http import (
@@ -23,6 +23,7 @@ from ssgovern.server.api.foreign.http import (
 )
 from ssgovern.server.api.foreign.topic_cache import ChangeClock
 from ssgovern.server.api.http.cancellation import ListenerLeft
+from ssgovern.text import parse_unsigned
 
 TRUE, FALSE = Response(200, b"true", JSON), Response(200, b"false", JSON)
 _TRUTH = dict.fromkeys(("", "1", "t", "true"), True) | dict.fromkeys(("0", "f", "false"), False)

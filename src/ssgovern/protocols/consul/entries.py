@@ -13,6 +13,7 @@ from collections.abc import Iterable
 from functools import cached_property
 from typing import Any
 
+from ssgovern.capabilities.election.locks import index_of
 from ssgovern.protocols.consul import names
 from ssgovern.protocols.consul.definitions import (
     CRITICAL,
@@ -52,11 +53,6 @@ _TYPES = {
     model_pb2.CHECK_KIND_GRPC: "grpc",
 }
 _NO_PROXY = {"Mode": "", "MeshGateway": {}, "Expose": {}}
-
-
-def index_of(revision: int) -> int:
-    """Return the Consul index of a shard revision. Index 1 (revision 0) means "never changed"."""
-    return revision + 1
 
 
 def worst_status(checks: Iterable[Json]) -> str:

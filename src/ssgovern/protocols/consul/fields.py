@@ -35,13 +35,6 @@ def parse_duration_ms(text: str) -> int | None:
         return None
 
 
-def parse_unsigned(text: str) -> int | None:
-    """Parse an unsigned number of 64 bits; return None if it is not one."""
-    if text.isascii() and text.isdigit() and len(text) <= 20 and int(text) < 1 << 64:
-        return int(text)
-    return None
-
-
 def undecodable(reason: str) -> InvalidArgumentError:
     """Return the error for a body that does not have the expected form."""
     return InvalidArgumentError(f"Request decode failed: {reason}", field="body")

@@ -10,10 +10,10 @@ from __future__ import annotations
 import asyncio
 from collections import OrderedDict
 
+from ssgovern.capabilities.election.labels import SESSION
 from ssgovern.model import Pattern, ServiceKey
 from ssgovern.protocols.consul import limits as consul_limits
 from ssgovern.protocols.consul import names
-from ssgovern.protocols.consul.labels import SESSION
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.topic_cache import CachedTopic
 from ssgovern.wire.pb import configuration_pb2 as pb

@@ -15,6 +15,9 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.items_for import PUBLISH, READ, READ_SECRET, ItemsFor
+from ssgovern.capabilities.election.labels import FLAGS, LOCK_INDEX
+from ssgovern.capabilities.election.lock_store import StoredKey
+from ssgovern.capabilities.election.locks import KeyState, KeyWrite
 from ssgovern.errors import (
     InvalidArgumentError,
     LimitExceededError,
@@ -36,9 +39,7 @@ from ssgovern.protocols.consul.calls import (
     json_response,
     rejected,
 )
-from ssgovern.protocols.consul.labels import FLAGS, LOCK_INDEX
-from ssgovern.protocols.consul.locks import KeyState, KeyWrite
-from ssgovern.protocols.consul.store import KeyStore, StoredKey, UnknownSessionError
+from ssgovern.protocols.consul.store import KeyStore, UnknownSessionError
 from ssgovern.protocols.consul.transactions import WRITES, TransactionPlan, read_operations
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import JSON, Response, json_bytes

@@ -13,6 +13,7 @@ from contextlib import suppress
 from functools import lru_cache, partial
 
 from ssgovern import limits
+from ssgovern.capabilities.election.locks import index_of
 from ssgovern.errors import UnavailableError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.protocols.consul import limits as consul_limits
@@ -28,7 +29,7 @@ from ssgovern.protocols.consul.calls import (
 from ssgovern.protocols.consul.consistency import catch_up
 from ssgovern.protocols.consul.definitions import AgentNode, new_record
 from ssgovern.protocols.consul.directory import NodeDirectory
-from ssgovern.protocols.consul.entries import PROTOCOL, ConsulEntry, index_of
+from ssgovern.protocols.consul.entries import PROTOCOL, ConsulEntry
 from ssgovern.protocols.consul.settings import ConsulSettings
 from ssgovern.server.api.foreign.context import ProtocolContext
 from ssgovern.server.api.foreign.http import JSON, Response

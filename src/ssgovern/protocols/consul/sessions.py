@@ -13,6 +13,7 @@ import uuid
 from collections.abc import Iterator
 
 from ssgovern import limits
+from ssgovern.capabilities.election.locks import DELETE, RELEASE, LockHolder, index_of
 from ssgovern.errors import InvalidArgumentError, NotFoundError
 from ssgovern.model import Reach, ServiceKey
 from ssgovern.protocols.consul.calls import (
@@ -26,9 +27,8 @@ from ssgovern.protocols.consul.calls import (
     rejected,
 )
 from ssgovern.protocols.consul.consistency import catch_up
-from ssgovern.protocols.consul.entries import NODE_CHECK, Json, index_of
+from ssgovern.protocols.consul.entries import NODE_CHECK, Json
 from ssgovern.protocols.consul.fields import NS_PER_MS, BodyFields, parse_duration_ms
-from ssgovern.protocols.consul.locks import DELETE, RELEASE, LockHolder
 from ssgovern.protocols.consul.reads import agent_of
 from ssgovern.protocols.consul.session_rights import CREATOR, SessionRights
 from ssgovern.protocols.consul.settings import ConsulSettings

@@ -3,9 +3,7 @@
 Clients share reads, so these use the node's rights, and calling code must apply each client's
 rights to the result. Writes use the client's rights, and are never retried.
 
-Invariants: reads come from the primaries and never show the lock of a session that is known to have
-ended; a write succeeds only if the item is still at the version that was read for it; a write whose
-outcome is unknown raises, and is never reported as refused.
+Transactions keep the invariants of `LockStore`, which reads and writes the single keys.
 """
 
 from __future__ import annotations
@@ -14,16 +12,16 @@ import asyncio
 import logging
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, suppress
-from typing import NamedTuple
-from weakref import WeakValueDictionary
 
 from ssgovern import limits
 from ssgovern.capabilities.configuration import guards
 from ssgovern.capabilities.configuration.items_for import APPROVE, ItemsFor
+from ssgovern.capabilities.election.labels import OF_KEYS, SESSION
+from ssgovern.capabilities.election.lock_store import LockStore, StoredKey, stored_key, too_busy
+from ssgovern.capabilities.election.locks import KeyChange, KeyState, KeyWrite, LockHolder
 from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
-    OverloadedError,
     PermissionDeniedError,
     RevisionConflictError,
     SsGovernError,
@@ -31,11 +29,9 @@ from ssgovern.errors import (
 from ssgovern.model import DEFAULT_GROUP, ServiceKey, valid_key
 from ssgovern.model.authors import person_of
 from ssgovern.protocols.consul import limits as consul_limits
-from ssgovern.protocols.consul import locks, names
+from ssgovern.protocols.consul import names
 from ssgovern.protocols.consul.bridge_gate import gate_key, is_moved
 from ssgovern.protocols.consul.key_copy import KeyCopy
-from ssgovern.protocols.consul.labels import OF_KEYS, SESSION
-from ssgovern.protocols.consul.locks import KeyChange, KeyState, KeyWrite, LockHolder
 from ssgovern.protocols.consul.session_rights import SessionRights
 from ssgovern.protocols.consul.sessions import ConsulSessions, holder_of
 from ssgovern.protocols.consul.settings import ConsulSettings
@@ -47,13 +43,11 @@ from ssgovern.protocols.consul.transactions import (
     decide_transaction,
 )
 from ssgovern.runtime.hourly_warnings import HourlyWarnings
-from ssgovern.sdk.configuration.content import type_of
 from ssgovern.sdk.configuration.limits import CONFIG_RELEASE_ITEMS_MAX
 from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.sdk.configuration.values import ConfigVersion
 from ssgovern.server.api.foreign.callers import Caller
 from ssgovern.server.api.foreign.context import ProtocolContext
-from ssgovern.wire.pb import configuration_pb2 as pb
 from ssgovern.wire.pb import model_pb2
 
 _logger = logging.getLogger("ssgovern.consul")
@@ -65,19 +59,6 @@ _COPIED = "copied from consul/"
 """Begins the comment of a version that a bridge from Consul has written."""
 _SEMAPHORE = "/.lock"
 """The suffix of the key in which a Consul semaphore lists its holders."""
-
-
-class StoredKey(NamedTuple):
-    """A key, with the parts of its item that a write must preserve."""
-
-    key: str
-    state: KeyState
-    is_secret: bool = False
-    newest: int = 0
-    """The item's version when it was read. A write succeeds only if that is still the newest."""
-    type: str = ""
-    description: str = ""
-    author: str = ""
 
 
 class UnknownSessionError(Exception):
@@ -98,11 +79,8 @@ class KeyStore:
         self.copy = KeyCopy(context, self._namespace, self._group)
         every_key = ServiceKey(self._namespace, self._group, "*")
         self.session_rights = SessionRights(context.access, self.copy, every_key)
-        self._writing: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
-        """One lock for each key, so that this node makes only one write to a key at a time.
-
-        Concurrent writes to one key would keep failing each other's version check.
-        """
+        wall_ms = context.backend.runtime.wall_ms
+        self._locks = LockStore(self._as_node, wall_ms, self.item_of, self._has_lost_holder)
 
     def prefix_of(self, prefix: str) -> ServiceKey:
         """Like `item_of`, for the start of keys, which may be empty."""
@@ -119,16 +97,13 @@ class KeyStore:
 
     async def read(self, key: str) -> StoredKey:
         """Read a key. If it is locked by a session that has ended, release the lock first."""
-        for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
-            found = await self._fetch(key)
-            session = found.state.session
-            # Ask the primary of the session's shard whether the session still exists. Another node
-            # may have destroyed it, and this node's copy may not show that yet.
-            if not self._may_free(key, session) or await self._sessions.find(session) is not None:
-                return found
-            change = locks.decide_session_end(found.state, self._context.backend.runtime.wall_ms())
-            await self._publish(self._as_node, found, change)
-        raise _too_busy(key)
+        return await self._locks.read(key)
+
+    async def _has_lost_holder(self, found: StoredKey) -> bool:
+        # Ask the primary of the session's shard whether the session still exists. Another node may
+        # have destroyed it, and this node's copy may not show that yet.
+        session = found.state.session
+        return self._may_free(found.key, session) and await self._sessions.find(session) is None
 
     async def _is_abandoned(self, key: str, session: str) -> bool:
         return self._may_free(key, session) and await self._sessions.has_ended(session)
@@ -138,20 +113,6 @@ class KeyStore:
 
     def _is_protected(self, key: str) -> bool:
         return self._context.access.is_granted(APPROVE, self.item_of(key))
-
-    async def _fetch(self, key: str, number: int = 0) -> StoredKey:
-        try:
-            response = await self._as_node.read(self.item_of(key), number, reveal=True)
-        except NotFoundError as error:
-            deletion = int(error.fields.get("newest", 0))
-            if not deletion:
-                return StoredKey(key, KeyState())
-            # The key was deleted. Fetch the version that records the deletion, because it holds the
-            # key's index and lock delay. If that version is no longer kept, read the key again from
-            # the start.
-            return await self._fetch(key, 0 if number else deletion)
-        [version] = response.versions
-        return _stored(key, version, 0 if version.deleted else response.trial or version.version)
 
     async def read_prefix(self, prefix: str, *, values: bool) -> list[StoredKey]:
         """Return the keys that start with `prefix`, sorted.
@@ -168,7 +129,7 @@ class KeyStore:
             before, found = found, await self._collect(prefix, values=values)
             if found == before:
                 return found
-        raise _too_busy(prefix)
+        raise too_busy(prefix)
 
     async def _collect(self, prefix: str, *, values: bool) -> list[StoredKey]:
         configuration = await self._as_node.configuration(self._namespace)
@@ -191,7 +152,7 @@ class KeyStore:
         pushed = self.copy.versions.get(key)
         if pushed is None or pushed.revision != listed.revision or pushed.content_elsewhere:
             return await self.read(key)
-        return _stored(key, pushed, pushed.version)
+        return stored_key(key, pushed, pushed.version)
 
     async def read_stale(self, prefix: str) -> list[StoredKey]:
         """Read the keys with a prefix from this node's local copy, which may be out of date."""
@@ -214,7 +175,7 @@ class KeyStore:
             except NotFoundError:
                 # That version has been dropped since.
                 return await self.read(key)
-        return _stored(key, pushed, pushed.version)
+        return stored_key(key, pushed, pushed.version)
 
     # --- writing ---------------------------------------------------------------------------
 
@@ -229,25 +190,19 @@ class KeyStore:
         items.check(guards.DELETE if write.value is None else guards.PUBLISH, self.item_of(key))
         if acquirer:
             await self._prepare_lock(key)
-        queue = self._writing.setdefault(key, asyncio.Lock())
-        async with queue:
-            for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
-                found = await self.read(key)
-                if acquirer:
-                    # Read the session only after reading the key. If the session is alive now, it
-                    # was also alive at the moment when the key was seen to be free.
-                    session = await self._sessions.find(acquirer)
-                    if session is None:
-                        raise UnknownSessionError
-                    await self.session_rights.check(caller, session)
-                    write = write._replace(acquire=await self._holder(caller, found, session))
-                now_ms = self._context.backend.runtime.wall_ms()
-                change = locks.decide_write(found.state, write, now_ms)
-                if isinstance(change, bool):
-                    return change
-                if await self._publish(items, found, change):
-                    return True
-        raise _too_busy(key)
+
+        async def complete(found: StoredKey) -> KeyWrite:
+            if not acquirer:
+                return write
+            # Read the session only after reading the key. If the session is alive now, it was also
+            # alive at the moment when the key was seen to be free.
+            session = await self._sessions.find(acquirer)
+            if session is None:
+                raise UnknownSessionError
+            await self.session_rights.check(caller, session)
+            return write._replace(acquire=await self._holder(caller, found, session))
+
+        return await self._locks.write(items, key, complete)
 
     def deletable(self, caller: Caller, prefix: str, keys: Sequence[StoredKey]) -> list[str]:
         """Return those of the keys under a prefix that a recursive delete removes.
@@ -319,7 +274,7 @@ class KeyStore:
         named = sorted({each.key for each in operations if not each.is_tree})
         async with AsyncExitStack() as queues:
             for key in named if any(each.verb in WRITES for each in operations) else ():
-                await queues.enter_async_context(self._writing.setdefault(key, asyncio.Lock()))
+                await queues.enter_async_context(self._locks.queue(key))
             for _ in range(consul_limits.CONSUL_ATTEMPTS_MAX):
                 found = await self._read_for(operations)
                 spared = self._spared(caller, operations, found)
@@ -339,11 +294,11 @@ class KeyStore:
                     continue
                 for at, result in enumerate(plan.results):
                     if result.state.revision == PENDING:
-                        written = await self._fetch(result.key, numbers.get(result.key, 0))
+                        written = await self._locks.fetch(result.key, numbers.get(result.key, 0))
                         state = result.state._replace(revision=written.state.revision)
                         plan.results[at] = result._replace(state=state)
                 return plan
-        raise _too_busy(operations[0].key)
+        raise too_busy(operations[0].key)
 
     def _spared(
         self, caller: Caller, operations: Sequence[KeyOperation], found: Mapping[str, StoredKey]
@@ -377,7 +332,9 @@ class KeyStore:
         """
         fences = [key for key in named if changes and key not in changes]
         if len(changes) + len(fences) <= 1:
-            numbers = {k: await self._publish(items, found[k], each) for k, each in changes.items()}
+            numbers = {
+                k: await self._locks.publish(items, found[k], each) for k, each in changes.items()
+            }
             return numbers if all(numbers.values()) else None
         if len(changes) > CONFIG_RELEASE_ITEMS_MAX:
             raise LimitExceededError(
@@ -385,11 +342,13 @@ class KeyStore:
                 limit=CONFIG_RELEASE_ITEMS_MAX,
             )
         wanted = {
-            names.escaped(key): ToRelease(_version_of(found[key], each), found[key].newest)
+            names.escaped(key): ToRelease(
+                self._locks.version_of(found[key], each), found[key].newest
+            )
             for key, each in changes.items()
         }
         for key in fences:
-            same = _version_of(found[key], KeyChange(found[key].state.value))
+            same = self._locks.version_of(found[key], KeyChange(found[key].state.value))
             wanted[names.escaped(key)] = ToRelease(same, found[key].newest, is_condition=True)
         for item, each in wanted.items():
             if not each.version.deleted:
@@ -403,27 +362,6 @@ class KeyStore:
         except RevisionConflictError:
             return None
         return {names.unescaped(each.item): each.version for each in release.members}
-
-    async def _publish(self, items: ItemsFor, found: StoredKey, change: KeyChange) -> int:
-        """Publish a new version of a key; return its number, or 0 if another writer came first."""
-        item, version = self.item_of(found.key), _version_of(found, change)
-        try:
-            response = await items.publish_or_text(
-                item, version, if_version=found.newest, was_secret=found.is_secret, repeatable=False
-            )
-        except RevisionConflictError:
-            return 0
-        if response.version.version and response.unchanged:
-            # Another writer has just published the same content. The configuration centre then
-            # reports success without checking `if_version`, but this write has lost the race.
-            return 0
-        if not response.version.version:
-            raise PermissionDeniedError(
-                f"{found.key} is not changed yet: somebody else has to approve proposal "
-                f"{response.version.proposal}",
-                action=APPROVE,
-            )
-        return response.version.version
 
     async def free_abandoned(self) -> None:
         """Keep releasing the locks that are held by ended sessions, until cancelled.
@@ -444,30 +382,6 @@ class KeyStore:
                     _logger.debug("%s: cannot check its lock now, will retry: %s", key, error)
 
 
-def _version_of(found: StoredKey, change: KeyChange) -> pb.ConfigVersion:
-    version = pb.ConfigVersion(comment=change.comment)
-    if change.value is None:
-        version.deleted = True
-    else:
-        version.type = found.type or type_of(names.escaped(found.key))
-        version.content, version.description = change.value, found.description
-        version.labels.update(change.labels)
-    return version
-
-
-def _stored(key: str, version: pb.ConfigVersion, newest: int) -> StoredKey:
-    state = KeyState(
-        not version.deleted,
-        version.revision,
-        version.content,
-        dict(version.labels),
-        version.comment,
-    )
-    return StoredKey(
-        key, state, version.secret, newest, version.type, version.description, version.author
-    )
-
-
 def _check_size(prefix: str, size_bytes: int) -> None:
     if size_bytes > consul_limits.CONSUL_LISTING_BYTES_MAX:
         raise LimitExceededError(
@@ -475,7 +389,3 @@ def _check_size(prefix: str, size_bytes: int) -> None:
             f"{consul_limits.CONSUL_LISTING_BYTES_MAX} are sent at once; use a longer prefix",
             limit=consul_limits.CONSUL_LISTING_BYTES_MAX,
         )
-
-
-def _too_busy(key: str) -> OverloadedError:
-    return OverloadedError(f"{key!r} keeps changing: try again")

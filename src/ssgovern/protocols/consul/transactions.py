@@ -10,12 +10,12 @@ from base64 import b64decode
 from collections.abc import Container, Mapping, Sequence
 from typing import NamedTuple
 
+from ssgovern.capabilities.election import locks
+from ssgovern.capabilities.election.labels import CREATE_INDEX
+from ssgovern.capabilities.election.locks import KeyChange, KeyState, KeyWrite, LockHolder, index_of
 from ssgovern.errors import InvalidArgumentError, LimitExceededError
-from ssgovern.protocols.consul import limits, locks
-from ssgovern.protocols.consul.entries import index_of
+from ssgovern.protocols.consul import limits
 from ssgovern.protocols.consul.fields import BodyFields, undecodable
-from ssgovern.protocols.consul.labels import CREATE_INDEX
-from ssgovern.protocols.consul.locks import KeyChange, KeyState, KeyWrite, LockHolder
 from ssgovern.sdk.configuration.limits import CONFIG_CONTENT_BYTES_MAX
 from ssgovern.server.api.foreign.http import parse_json
 

@@ -15,6 +15,7 @@ from ssgovern.errors import ClosedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, DEFAULT_NAMESPACE, Instance
 from ssgovern.runtime import Runtime
 from ssgovern.sdk.blocking.connection import ProcessConnection
+from ssgovern.sdk.blocking.election import Election
 from ssgovern.sdk.blocking.registration import Registration
 from ssgovern.sdk.blocking.subscription import EventFeed, PrefixSubscription, Subscription
 from ssgovern.sdk.blocking.thread import LoopThread
@@ -120,6 +121,10 @@ class Registry(BlockingConfigCalls, BlockingTransactionCalls):
     await_applied = waits(client.Registry.await_applied)
     release = waits(client.Registry.release)
     drain = waits(client.Registry.drain)
+
+    # --- electing --------------------------------------------------------------------------
+
+    election = makes(Election, client.Registry.election)
 
     # --- sessions and events ---------------------------------------------------------------
 

@@ -138,6 +138,10 @@ class CapabilityClient:
         """Let `close` wait for some work while the client is open. A repeat sets the time."""
         self._client._finishing[finish] = seconds_max
 
+    def on_finished(self, finish: Callable[[], Awaitable[None]]) -> None:
+        """Undo `finish_on_close`."""
+        self._client._finishing.pop(finish, None)
+
     def cancel_on_close(self, task: asyncio.Task[Any]) -> None:
         """Let the client cancel a task, and wait for it, when it closes."""
         tasks = self._client._capability_tasks

@@ -15,6 +15,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextvars import Context
 from dataclasses import replace
+from functools import partial
 from types import TracebackType
 from typing import Self
 from weakref import WeakSet, WeakValueDictionary
@@ -69,6 +70,7 @@ from ssgovern.sdk.client.registering.registration import (
 from ssgovern.sdk.client.registering.stop_pause import default_pause_s
 from ssgovern.sdk.client.values import ConnectionState
 from ssgovern.sdk.configuration.configuration import ConfigCalls
+from ssgovern.sdk.election.election import Election
 from ssgovern.sdk.transactions.calls import TransactionCalls
 from ssgovern.wire.capability import report_request
 from ssgovern.wire.codec import (
@@ -820,6 +822,24 @@ class Registry(ClusterCalls, ConfigCalls, TransactionCalls, DiscoveryCalls, Acti
         gone = await wait_for_delivery(self._session, key, position, deadline, on_progress)
         afterwards = response.may_return, response.stays_disabled
         return Release(key, instance_id, drained, response.removed, gone, *afterwards)
+
+    # --- electing --------------------------------------------------------------------------
+
+    def election(
+        self, service: str, *, group: str = DEFAULT_GROUP, lease: float = 15.0
+    ) -> Election:
+        """Return this process's part in electing a service's leader, to be used with `async with`.
+
+        If the leader dies, another process takes over within `lease` seconds, which may be 3 to 60.
+        """
+        key = self._key(service, group)
+        return Election(self.capability("election"), key, lease, partial(self._own_instance, key))
+
+    def _own_instance(self, key: ServiceKey) -> Instance | None:
+        # `govern` registers through a client of its own.
+        others = list(_CLIENTS) if isinstance(self._runtime, RealRuntime) else []
+        held = (client._holdings.first_of(key) for client in (self, *others) if client.is_open)
+        return next(filter(None, held), None)
 
     # --- capabilities ----------------------------------------------------------------------
 

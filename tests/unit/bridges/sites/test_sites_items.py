@@ -9,8 +9,8 @@ from typing import Any, cast
 from ssgovern.bridges.migrate.progress import BridgeProgress
 from ssgovern.bridges.migrate.sides.side import NameFilter
 from ssgovern.bridges.sites.items import HOME, SiteItems
+from ssgovern.capabilities.election.labels import FLAGS, LOCK_INDEX
 from ssgovern.errors import PermissionDeniedError
-from ssgovern.protocols.consul.labels import FLAGS, LOCK_INDEX
 
 
 class LabelledItems:

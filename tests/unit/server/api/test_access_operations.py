@@ -233,7 +233,7 @@ _CLIENTS_OWN = """
     rules.share-at-callee rules.take-at-callee rules.share-at-caller rules.take-at-caller
     transactions.begin transactions.decide transactions.join transactions.report transactions.take
     transactions.finish renewInstance renewLeases reportCheck pollServices shareLimits pollItems
-    pollAll polling.moved
+    pollAll polling.moved election.step electLeader
 """
 """A program's own work, which is not audited."""
 

@@ -46,9 +46,9 @@ from ssgovern.bridges.migrate.sides.side import (
     for_each,
     lost_among,
 )
+from ssgovern.capabilities.election.labels import CREATED, FLAGS
 from ssgovern.model import Instance, Status
 from ssgovern.model.instance import version_in
-from ssgovern.protocols.consul.labels import CREATED, FLAGS
 from ssgovern.protocols.consul.names import escaped, unescaped
 
 LOCKS_WARNING = (

@@ -63,6 +63,13 @@ class Holdings:
         """Return an instance as it was last acknowledged."""
         return self._held.get((key, instance_id))
 
+    def first_of(self, key: ServiceKey) -> Instance | None:
+        """Return the first held instance of a service. Any thread may call this."""
+        for held in list(self._shards.get(shard_of(*key), ())):
+            if held[0] == key:
+                return self._held.get(held)
+        return None
+
     def shards(self) -> list[ShardId]:
         """Return the shards that have at least one held instance."""
         return list(self._shards)

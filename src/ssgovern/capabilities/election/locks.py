@@ -1,4 +1,6 @@
-"""The rules for writing a Consul key: flags, check-and-set and locks. Pure.
+"""The rules for writing a key that can be locked. Pure.
+
+Consul's keys and the elections share them. Only Consul uses flags, check-and-set and lock delays.
 
 A key is a configuration item, and its lock is in that item's labels. Every decision is based on one
 version of the item, and its result is written only if that version is still the newest.
@@ -12,9 +14,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from ssgovern.protocols.consul.entries import index_of
-from ssgovern.protocols.consul.fields import parse_unsigned
-from ssgovern.protocols.consul.labels import CREATE_INDEX, CREATED, FLAGS, LOCK_INDEX, SESSION
+from ssgovern.capabilities.election.labels import CREATE_INDEX, CREATED, FLAGS, LOCK_INDEX, SESSION
+from ssgovern.text import parse_unsigned
 
 _DELAY = "consul.lock-delay-ms"
 _BEHAVIOR = "consul.behavior"
@@ -22,6 +23,11 @@ _DELAYED_UNTIL = "consul.delayed-until-ms"
 _DELAYED_COMMENT = "; no lock until "
 """A deletion has no labels, so the lock delay is stored in its comment, after this text."""
 RELEASE, DELETE = "release", "delete"
+
+
+def index_of(revision: int) -> int:
+    """Return the Consul index of a shard revision. Index 1 (revision 0) means "never changed"."""
+    return revision + 1
 
 
 class LockHolder(NamedTuple):
@@ -35,7 +41,7 @@ class LockHolder(NamedTuple):
 
 
 class KeyState(NamedTuple):
-    """The state of a Consul key, as stored in one version of its configuration item.
+    """The state of a key, as stored in one version of its configuration item.
 
     `KeyState()`, with all defaults, stands for a key that has never existed.
     """

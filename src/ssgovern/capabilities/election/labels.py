@@ -1,4 +1,7 @@
-"""The labels in which an item keeps what only a Consul key has."""
+"""The labels in which an item keeps its lock, and the other fields of a Consul key.
+
+Their names are stored in users' items, so an election's item has the same ones.
+"""
 
 SESSION = "consul.session"
 FLAGS = "consul.flags"

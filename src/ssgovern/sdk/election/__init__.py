@@ -1,0 +1,1 @@
+"""A process's part in electing its service's leader."""
