@@ -27,6 +27,7 @@ _SERVLETS = "tomcat(?!-embed-el)|mvc|servlet|feign"
 _WITHOUT = {
     "Clients": "gateway",
     "Configured": "gateway",
+    "Jobs": "gateway",
     "Members": "gateway",
     "FluxMembers": f"{_SERVLETS}|gateway",
     "Origins": "gateway",

@@ -207,6 +207,16 @@ public final class Registrar implements ApplicationListener<ApplicationEvent>, O
     }
   }
 
+  /** Whether this process registers, or would without the settings that turn registration off. */
+  public boolean isServer() {
+    return instance.servedPort() > 0 || !settings.register();
+  }
+
+  /** Whether this process wants to be registered, and accepts traffic. */
+  public boolean isServing() {
+    return isWanted && "up".equals(status);
+  }
+
   boolean isWanted() {
     return isWanted;
   }

@@ -1,0 +1,2 @@
+/** Elects the service's leader, and runs the methods with {@code LeaderOnly} only there. */
+package io.ssgovern.spring.election;
