@@ -1,5 +1,6 @@
 """A scheduled method of real Spring applications runs on one of them. Times are recorded."""
 
+import re
 import signal
 import time
 from itertools import groupby
@@ -63,7 +64,7 @@ def test_the_job_moves_after_a_stop_and_after_a_kill(jobs, measured, release):
     names, tokens = zip(*jobs.terms(), strict=True)
     assert (names, tokens) == (("first", "second", "third"), tuple(sorted(set(tokens))))
     first.process.wait(START_S)
-    assert not [line for line in first.said().splitlines() if "WARN" in line and "elect" in line]
+    assert not [line for line in first.said().splitlines() if re.search("WARN.*Candidate", line)]
 
 
 def test_lanes_drains_workers_and_pauses(jobs, measured):
@@ -74,7 +75,7 @@ def test_lanes_drains_workers_and_pauses(jobs, measured):
     jobs.seconds_until("server")
     worker = jobs.start("boot3", "worker", "spring.main.web-application-type=none")
     instance = f"jobs 127.0.0.1:{server.port}"
-    jobs.spring.site.run(f"update {instance} --disable --accept last-instance")
+    jobs.spring.site.run(f"update {instance} --disable")
     drain_s = jobs.seconds_until("worker")
     jobs.spring.site.run(f"update {instance} --enable")
     pause(worker.process.pid)

@@ -167,6 +167,19 @@ async def a_leader_outlasts_a_failover_and_writes_nothing(scene):
     assert item.version.version == 1
 
 
+@scenario(3)
+async def a_leader_outlasts_a_rolling_restart(scene):
+    await scene.start()
+    for node in scene.nodes:
+        scene.world.processes[node].terminate()
+        await until(lambda node=node: not scene.world.processes[node].alive)
+        scene.world.processes[node].start()
+        await asyncio.sleep(10)
+    assert len(scene.voters.terms) == 1
+    scene.world.processes["app0"].terminate()
+    assert await scene.seconds_until_next_term() <= 1
+
+
 async def _fault(scene):
     """Begin a random fault, and return the function that ends it."""
     rng, network, processes = scene.rng, scene.network, scene.world.processes

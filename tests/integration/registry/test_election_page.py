@@ -144,7 +144,18 @@ def test_a_program_under_run_hands_over_when_an_operator_drains_it(
     """Its instance belongs to another process, and has an id that the program cannot guess."""
     listening = "import socket; port = socket.create_server(('127.0.0.1', PORT))\n"
     port = str(free_port())
-    run = sys.executable, "-m", "ssgovern.cli.main", "run", "billing", "--port", port, "--id", "one", "--"
+    run = (
+        sys.executable,
+        "-m",
+        "ssgovern.cli.main",
+        "run",
+        "billing",
+        "--port",
+        port,
+        "--id",
+        "one",
+        "--",
+    )
     first = start(listening.replace("PORT", port) + with_short_lease(PLAIN), *run)
     first.seconds_until_it_leads()
     second = follower(start, PLAIN)

@@ -44,7 +44,7 @@ class Candidates:
     def __init__(self, node: ItemsNode) -> None:
         self._node = node
         self._cluster = node.cluster_client
-        self.terms = Terms(node)
+        self._terms = Terms(node)
         self.sessions = TopicCache(self._cluster, _SessionsCopy, node.runtime.wall_ms)
         self.waiting = WaitingRequests()
         self._awaited: WeakKeyDictionary[CachedServices, None] = WeakKeyDictionary()
@@ -73,7 +73,7 @@ class Candidates:
                 case ElectionRequest.RENEW:
                     return await self._renew(election, request)
                 case ElectionRequest.RESIGN:
-                    await self.terms.end(election, LeaseGrant(request.secret))
+                    await self._terms.end(election, LeaseGrant(request.secret))
                     return ElectionResponse()
                 case _:
                     raise InvalidArgumentError("this node does not know that step", field="step")
@@ -112,7 +112,7 @@ class Candidates:
                 return ElectionResponse()
             if obstacle := await self._obstacle(request, HTTP_FORWARD_MS):
                 return ElectionResponse(obstacle=obstacle)
-            elected = await self.terms.begin(election, request.instance or request.process, ttl_ms)
+            elected = await self._terms.begin(election, request.instance or request.process, ttl_ms)
         finally:
             queue.release()
         if elected is None:
@@ -122,7 +122,7 @@ class Candidates:
         )
 
     async def _renew(self, election: ServiceKey, request: ElectionRequest) -> ElectionResponse:
-        ttl_ms = await self.terms.renew(election, LeaseGrant(request.secret))
+        ttl_ms = await self._terms.renew(election, LeaseGrant(request.secret))
         response = ElectionResponse(valid_ms=valid_ms(ttl_ms))
         # A failover of the service's shard must not end a term whose lease is in order.
         with suppress(SsGovernError):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Mapping
-from contextlib import asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -26,30 +26,38 @@ class _Node(NamedTuple):
 
 
 class ElectionService:
-    """Holds the node's candidates while it serves."""
+    """The elections at one node. Its tasks start with the first candidate."""
 
     def __init__(self, _registry: RegistryService) -> None:
-        self.running: Candidates | None = None
+        self._context: RunContext[ElectionService, None] | None = None
+        self._candidates: Candidates | None = None
 
     @property
     def candidates(self) -> Candidates:
-        """The candidates. Raises UnavailableError."""
-        if self.running is None:
+        """The candidates that ask this node. Raises UnavailableError."""
+        if (context := self._context) is None:
             raise UnavailableError("this node is starting or stopping: ask another")
-        return self.running
+        if self._candidates is None:
+            self._candidates = Candidates(_Node(context.services, context.runtime, context.cluster))
+            context.start(self._candidates.sessions.run(), "sessions")
+            context.start(self._candidates.notice_outages(), "outages")
+        return self._candidates
+
+    @asynccontextmanager
+    async def running(self, context: RunContext[ElectionService, None]) -> AsyncIterator[None]:
+        """Serve candidates during the block, and then end their waits."""
+        self._context = context
+        try:
+            yield
+        finally:
+            self._context = None
+            if self._candidates is not None:
+                self._candidates.waiting.stop()
 
 
-@asynccontextmanager
-async def run(context: RunContext[ElectionService, None]) -> AsyncIterator[None]:
-    """Serve candidates, and end their waits when the node stops."""
-    candidates = Candidates(_Node(context.services, context.runtime, context.cluster))
-    context.start(candidates.sessions.run(), "sessions")
-    context.start(candidates.notice_outages(), "outages")
-    context.service.running = candidates
-    try:
-        yield
-    finally:
-        candidates.waiting.stop()
+def run(context: RunContext[ElectionService, None]) -> AbstractAsyncContextManager[None]:
+    """Serve candidates while the node runs."""
+    return context.service.running(context)
 
 
 def _step(call: NativeRequest[ElectionRequest]) -> None:

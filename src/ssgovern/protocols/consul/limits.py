@@ -45,7 +45,7 @@ The response that it computes in that time can usually be sent to all the other 
 CONSUL_LISTING_BYTES_MAX = 64 << 20
 """Total size of the values in one recursive read."""
 CONSUL_ATTEMPTS_MAX = 64
-"""How many times a write or a read is attempted if it keeps conflicting with concurrent writes."""
+"""How many times a transaction or a listing is tried if it keeps meeting concurrent writes."""
 CONSUL_SWEEP_MS = 1_000
 """How often a node looks for Consul locks whose session has ended. It also looks whenever a session
 ends.

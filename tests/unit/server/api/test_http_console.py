@@ -73,10 +73,10 @@ class Silent:
     async def applications(self, *_question: object) -> None:
         await self.registry()
 
-    async def primaries_of(self, *_arguments: object) -> None:
+    async def primaries_of(self, *_arguments: object, **_options: object) -> None:
         await asyncio.Event().wait()
 
-    events_of = primaries_of
+    events_of = call = primaries_of
 
 
 def console_of(site: Site) -> Console:

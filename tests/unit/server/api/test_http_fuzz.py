@@ -11,6 +11,7 @@ from generated_requests import DOCUMENT, GeneratedRequest, requests_for
 from support.pollers import PolledCluster, with_polled_cluster
 from support.web import Site
 
+from ssgovern.capabilities.election.http import OPERATIONS as OF_ELECTIONS
 from ssgovern.capabilities.polling.operations import OPERATIONS as OF_POLLERS
 from ssgovern.server.api.http.bodies import Problem
 from ssgovern.server.api.http.operation import Operation
@@ -58,7 +59,7 @@ def of_site(requests: Iterable[GeneratedRequest]) -> Iterator[Response]:
 
 
 def of_whole_node(requests: Iterable[GeneratedRequest]) -> list[Response]:
-    """Polls need the node's own client, so they go to a simulated node."""
+    """Polls and elections need the node's own client, so they go to a simulated node."""
     wanted, responses = list(requests), []
 
     async def body(cluster: PolledCluster) -> None:
@@ -91,7 +92,7 @@ def test_no_request_makes_the_node_fail(
 ) -> None:
     """Every response matches the OpenAPI description, and none is a 5xx."""
     statuses = DOCUMENT["paths"][operation.path][operation.method.lower()]["responses"]
-    responses = of_whole_node if operation in OF_POLLERS else of_site
+    responses = of_whole_node if operation in (*OF_POLLERS, *OF_ELECTIONS) else of_site
     for status, headers, said in responses(requests_for(operation, mode, cache)):
         assert status < 500, said
         if status == 404 and b"no such path" in said:

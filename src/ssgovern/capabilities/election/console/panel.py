@@ -6,8 +6,8 @@ from functools import partial
 
 from markupsafe import Markup
 
-from ssgovern.capabilities.election.service import ELECTION, ElectionService
-from ssgovern.capabilities.election.terms import Term, election_of
+from ssgovern.capabilities.election.service import ELECTION
+from ssgovern.capabilities.election.terms import Terms, election_of
 from ssgovern.errors import SsGovernError
 from ssgovern.model import ServiceKey
 from ssgovern.server.api.http.console.calls import ConsoleCall
@@ -21,11 +21,8 @@ def add(site: Site) -> None:
 
 
 async def _panel(site: Site, call: ConsoleCall, key: ServiceKey) -> Markup:
-    async def read() -> tuple[Term, bool] | None:
-        service: ElectionService = site.backend.services[ELECTION]
-        return await service.candidates.terms.current(election_of(key))
-
-    found = await call.queries.fetch((ELECTION, key), read)
+    read = partial(Terms(site.backend).current, election_of(key))
+    found = await call.queries.briefly((ELECTION, key), read)
     if isinstance(found, SsGovernError):
         # A slow result comes with the next update, and most services elect no leader.
         is_slow, fault = found.message == STILL_WAITING, call.renderer.fault(found)
