@@ -18,7 +18,7 @@ _PORTS = (
 )
 AREAS = {
     "registry": "registry|unit/(server/service|model)/|session|shard_property|leases|scenarios"
-    "|claims",
+    "|claims|election",
     "checks": "checks",
     "configuration": "config|followers|claims",
     "nacos": f"nacos|tickets|test_(who_)?uses|{_PORTS}",

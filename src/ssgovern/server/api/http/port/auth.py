@@ -40,6 +40,7 @@ from ssgovern.server.api.http.console.calls import REVIEWS
 from ssgovern.server.api.http.console.error_texts import fault
 from ssgovern.server.api.http.operation import (
     FOLLOWING,
+    INSTANCES,
     PREFIX,
     RENEWAL,
     RENEWALS,
@@ -570,7 +571,9 @@ def _is_renewal(path: str) -> bool:
     below = path.split("/")[FOLLOWING.count("/") - 1 :]
     is_poll = len(below) > 1 and below[0] == "following"
     is_poll = is_poll and below[2:] in ([], ["limits"], ["items"], ["all"])
-    return is_of_one or is_report or (is_poll and path.startswith(PREFIX)) or path == RENEWALS
+    is_election = path.endswith("/election") and path.count("/") == INSTANCES.count("/")
+    is_own_work = is_of_one or is_report or ((is_poll or is_election) and path.startswith(PREFIX))
+    return is_own_work or path == RENEWALS
 
 
 def _origin(scope: Scope) -> str:

@@ -27,15 +27,15 @@ class ArchitectureTest {
   private static final List<String> LOWEST_FIRST =
       Arrays.asList(
           (CORE
-                  + " interface internals settings threads nodes balancer tracing registry clients"
-                  + " servers gateways dubbo methods messages sentinel reporting config actuator"
-                  + " startup entry")
+                  + " interface internals settings threads nodes balancer tracing registry election"
+                  + " clients servers gateways dubbo methods messages sentinel reporting config"
+                  + " actuator startup entry")
               .split(" "));
 
   /** Their names are released, so they share the root package with the entry points. */
   private static final String INTERFACE =
       "(CallFallback|CallRefusedException|DefaultFeignFallback|Guarded|ItemChangedEvent"
-          + "|LimitKey|SsGovernProperties)([$].*)?";
+          + "|LeaderOnly|LimitKey|SsGovernProperties)([$].*)?";
 
   private static final JavaClasses CLASSES =
       new ClassFileImporter()
