@@ -18,23 +18,32 @@ _NAME = (
 )
 _CREDENTIAL = re.compile(rf"{_NAME}\]?$")
 _VALUE = r"""(?:"[^"]*"?|'[^']*'?|[^\s&;]+)"""
+_NAME_PARTS = ("pass", "pwd", "secret", "token", "credent", "author", "key")
+"""Every match of `_NAME` contains one of these, in some letter case."""
+
+
+def _form(clues: Sequence[str], pattern: str) -> tuple[Sequence[str], re.Pattern[str]]:
+    """Pair a pattern with texts of which a match contains one. Those are far cheaper to seek."""
+    return clues, re.compile(pattern)
+
+
 _FORMS = [
-    re.compile(each)
-    for each in (
-        # A whole line, such as `db.password: two words`.
+    # A whole line, such as `db.password: two words`.
+    _form(
+        _NAME_PARTS,
         rf"""^(?P<kept>[\s#-]*+(?:export )?["']?[\w.-]{{0,200}}{_NAME}["']?\s*+(?:=|:\s)\s*+).+""",
-        # A part of a connection string, of a query, of JAAS or of JSON.
-        rf"""(?P<kept>{_NAME}["']?\s{{0,9}}[=:]\s{{0,9}})(?!\*{{6}}|//){_VALUE}""",
-        # XML, and the files of Redis.
-        rf"""(?P<kept>{_NAME}(?:"\s{{1,9}}value="|>)|^requirepass )[^"<\s][^"<]*""",
-        # A URL's password, or a token that stands in place of its user.
-        r"(?P<kept>://[^\s:/@]*:)(?!\d+[/?])(?:(?!://)\S)+(?=@)",
-        r"(?P<kept>://)[^\s:/@]+(?=@)",
-        # The same without a scheme, as in the addresses of RabbitMQ, Go's drivers and Oracle.
-        r"""(?P<kept>(?<![^\s,="'])[\w.-]{1,64}:)(?!/)(?:(?!://)[^\s@]){1,128}(?=@)""",
-        # A line of a PEM file.
-        r"^(?P<kept>\s*)[A-Za-z0-9+/]{40,}={0,2}$",
-    )
+    ),
+    # A part of a connection string, of a query, of JAAS or of JSON.
+    _form(_NAME_PARTS, rf"""(?P<kept>{_NAME}["']?\s{{0,9}}[=:]\s{{0,9}})(?!\*{{6}}|//){_VALUE}"""),
+    # XML, and the files of Redis.
+    _form(_NAME_PARTS, rf"""(?P<kept>{_NAME}(?:"\s{{1,9}}value="|>)|^requirepass )[^"<\s][^"<]*"""),
+    # A URL's password, or a token that stands in place of its user.
+    _form(["@"], r"(?P<kept>://[^\s:/@]*:)(?!\d+[/?])(?:(?!://)\S)+(?=@)"),
+    _form(["@"], r"(?P<kept>://)[^\s:/@]+(?=@)"),
+    # The same without a scheme, as in the addresses of RabbitMQ, Go's drivers and Oracle.
+    _form(["@"], r"""(?P<kept>(?<![^\s,="'])[\w.-]{1,64}:)(?!/)(?:(?!://)[^\s@]){1,128}(?=@)"""),
+    # A line of a PEM file.
+    _form([""], r"^(?P<kept>\s*)[A-Za-z0-9+/]{40,}={0,2}$"),
 ]
 _OPENING = re.compile(
     rf"""(?P<indent>[\s-]*+)["']?[\w.-]{{0,200}}{_NAME}["']?\s*+[=:]\s*+"""
@@ -57,17 +66,23 @@ def without_passwords(text: str) -> str:
 def hidden_lines(lines: Sequence[str]) -> list[str]:
     """Like `without_passwords`, for the lines of one text."""
     shown = [*lines]
-    for number in _continuations(lines):
+    folded = "\n".join(lines).casefold()
+    for number in _continuations(lines) if _has_any(folded, _NAME_PARTS) else ():
         shown[number] = lines[number][: _indent(lines[number])] + HIDDEN
-    for form in _FORMS:
-        shown = [form.sub(rf"\g<kept>{HIDDEN}", line) for line in shown]
+    for clues, form in _FORMS:
+        if _has_any(folded, clues):
+            shown = [form.sub(rf"\g<kept>{HIDDEN}", line) for line in shown]
     return shown
+
+
+def _has_any(text: str, parts: Sequence[str]) -> bool:
+    return any(map(text.__contains__, parts))
 
 
 def passwords_in(text: str) -> list[str]:
     """Return the parts of a one-line text that `without_passwords` hides."""
     return [
-        found[0].removeprefix(found["kept"]) for form in _FORMS for found in form.finditer(text)
+        found[0].removeprefix(found["kept"]) for _, form in _FORMS for found in form.finditer(text)
     ]
 
 
