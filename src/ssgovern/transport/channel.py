@@ -12,7 +12,7 @@ import asyncio
 import functools
 import os
 import socket
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from ssgovern import limits
 from ssgovern.errors import (
@@ -38,6 +38,7 @@ OnPush = Callable[[int, int, bytes], None]
 raise RemoteProtocolError.
 """
 
+_BUSY_REQUESTS, _HELD_BYTES_MAX = 16, 16_384
 _REQUEST_IDS = 1 << 32
 
 
@@ -77,6 +78,7 @@ class Channel(FrameConnection):
         "_blocked",
         "_cause",
         "_encode",
+        "_held",
         "_in_flight_slots",
         "_loop",
         "_lost",
@@ -97,6 +99,8 @@ class Channel(FrameConnection):
         self._assembler = MessageAssembler()
         self._encode = encode_frame
         self._pending: dict[int, _Pending] = {}
+        self._held = bytearray()
+        """The frames that go out together, once this iteration of the loop has ended."""
         self._next_id = 1
         self._in_flight_slots = asyncio.Semaphore(in_flight_max)
         self._lost = Signal()
@@ -178,6 +182,29 @@ class Channel(FrameConnection):
         answer.add_done_callback(functools.partial(self._on_done, request_id))
         self.send(ahead + self._encode(Kind.REQUEST, type_, request_id, body))
         return answer
+
+    def send(self, data: bytes) -> None:
+        """Send frames. With many requests in flight, they share writes, which cost both ends."""
+        if not self._held:
+            if len(self._pending) < _BUSY_REQUESTS:
+                super().send(data)
+                return
+            self._loop.call_soon(self._flush)
+        self._held += data
+        if len(self._held) > _HELD_BYTES_MAX:
+            self._flush()
+
+    def send_all(self, chunks: Sequence[bytes]) -> None:
+        self._flush()
+        super().send_all(chunks)
+
+    def _flush(self) -> None:
+        if self._held:
+            super().send(self._held.take_bytes())
+
+    def close(self) -> None:
+        self._flush()
+        super().close()
 
     def use_checksums(self) -> None:
         """Switch to checksummed frames, which peer links use after the hello."""

@@ -340,3 +340,25 @@ def test_requests_that_wait_until_they_can_be_sent_keep_their_order() -> None:
         assert [frame[4] for frame in peer.frames] == [b"0", b"1", b"2", b"last"]
 
     play(body)
+
+
+def test_a_busy_channel_shares_writes_and_keeps_the_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    writes, send = [], FrameConnection.send
+
+    def recording(connection: FrameConnection, data: bytes) -> None:
+        writes.append(connection)
+        send(connection, data)
+
+    monkeypatch.setattr(FrameConnection, "send", recording)
+
+    async def body(channel: Channel, peer: Peer, _pushes: list[bytes]) -> None:
+        for number in range(100):
+            channel.send_request(GET, bytes([number]), now() + 5)
+        channel.send_all([encode_frame(Kind.PUSH, GET, 0, bytes([100]))])
+        channel.send(encode_frame(Kind.PUSH, GET, 0, bytes([101])))
+        channel.close()
+        await until(lambda: len(peer.frames) == 102)
+        assert b"".join(frame[-1] for frame in peer.frames) == bytes(range(102))
+        assert writes.count(channel) < 20
+
+    play(body)
