@@ -77,3 +77,22 @@ def test_a_thread_compiles_what_a_failing_worker_has_left(
     assert len(compiling_threads) == len(rendering.renderers()["en"].templates) - successes
     assert worker_queue.calls == successes + 1
     assert str(error) in caplog.text
+
+
+def test_a_page_waits_only_for_its_own_templates(compiling_threads: list[threading.Thread]) -> None:
+    """That includes those which its concurrent parts need."""
+    renderer = rendering.renderers()["en"]
+    first, *others = renderer.templates[:3]
+
+    async def part(name: str) -> None:
+        renderer.template(name)
+
+    async def page() -> str:
+        async with asyncio.TaskGroup() as tasks:
+            for name in others:
+                tasks.create_task(part(name))
+        return renderer.template(first).name
+
+    assert asyncio.run(rendering.with_needed_templates(page)) == first
+    assert len(compiling_threads) == 3
+    assert threading.current_thread() not in compiling_threads

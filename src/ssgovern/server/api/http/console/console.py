@@ -72,6 +72,7 @@ from ssgovern.server.api.http.console.rendering import (
     compile_templates,
     points_json,
     renderers,
+    with_needed_templates,
     wrapped,
 )
 from ssgovern.server.api.http.console.site import OverviewPart, Page, Site, action_response, html
@@ -239,7 +240,7 @@ class Console:
             scope["method"], raw_path, {}, query, headers, renderer, receive, scope, self._queries
         )
         is_live = raw_path.startswith("/live/")
-        if not raw_path.startswith(_OPEN):
+        if not raw_path.startswith(_OPEN) and self._site.pages.find(raw_path) is None:
             await compile_templates(self._site.worker_queue, self._compiling)
         try:
             if self._gate is not None and not raw_path.startswith(_OPEN):
@@ -271,7 +272,8 @@ class Console:
             is_closed = call.path == _HOME and not is_granted(call, "read")
             if is_closed and (menu := menu_of(call.who).entries):
                 return Response(status_code=303, headers={"location": menu[0].url})
-            return await self._page(page.by_method["GET"], named(call, page.names))
+            render = partial(self._page, page.by_method["GET"], named(call, page.names))
+            return await with_needed_templates(render)
         found = self._site.handlers.find(call.path)
         if found is None:
             raise NotFoundError(call.renderer.say("not_found_text"))

@@ -10,7 +10,8 @@ import json
 import logging
 import re
 import shlex
-from collections.abc import Callable, Iterable
+from collections.abc import Awaitable, Callable, Iterable
+from contextvars import ContextVar
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from functools import cache
@@ -57,6 +58,10 @@ class View:
     """The points of each chart, as (time, value) pairs, oldest first."""
 
 
+class _NotCompiledError(Exception):
+    """A page needs the template of this name."""
+
+
 class _Compiled(BytecodeCache):
     """An in-memory bytecode cache, so that all languages share one compilation."""
 
@@ -65,6 +70,15 @@ class _Compiled(BytecodeCache):
         self.names: set[str] = set()
         """The templates that `compile_templates` has finished."""
         self.is_complete = False
+
+    def get_bucket(
+        self, environment: Environment, name: str, filename: str | None, source: str
+    ) -> Bucket:
+        bucket = super().get_bucket(environment, name, filename, source)
+        if bucket.code is None and (missing := _MISSING.get()) is not None:
+            missing.add(name)
+            raise _NotCompiledError(name)
+        return bucket
 
     def load_bytecode(self, bucket: Bucket) -> None:
         code = self.by_key.get(bucket.key)
@@ -94,6 +108,8 @@ _JINJA_TAG = r"{{.*?}}|{%.*?%}|{#.*?#}"
 _START_TAG = re.compile(rf"<[a-z](?>{_JINJA_TAG}|[^>])*>", re.DOTALL)
 _LINE_BREAK = re.compile(rf"(?P<kept>{_JINJA_TAG}|<pre\b.*?</pre>)|\r?\n *", re.DOTALL)
 _COMPILED = _Compiled()
+_MISSING = ContextVar[set[str] | None]("missing_templates", default=None)
+"""If set, a template that is not compiled is added to this, instead of compiled on the loop."""
 _THREAD_PAUSE_S = 0.02
 _MACRO = re.compile(r"{%[-+]?\s*macro\s+(\w+)")
 
@@ -124,11 +140,32 @@ async def compile_templates(worker_queue: WorkerQueue, lock: asyncio.Lock) -> No
                     log.warning("the worker process could not compile the templates: %s", error)
                     has_worker = False
             if not has_worker:
-                await asyncio.to_thread(_bytecode, name)  # noqa: TID251 (never simulated)
-                # The thread competes with the loop for the interpreter, so let the loop catch up.
-                await asyncio.sleep(_THREAD_PAUSE_S)
+                await _compile_in_thread(name)
             _COMPILED.names.add(name)
         _COMPILED.is_complete = True
+
+
+async def with_needed_templates[T](render: Callable[[], Awaitable[T]]) -> T:
+    """Render a page without waiting for `compile_templates`. It must be safe to repeat.
+
+    Whenever it needs a template that is not compiled, a thread compiles that, and it starts again.
+    """
+    while True:
+        missing: set[str] = set()
+        try:
+            with _MISSING.set(None if _COMPILED.is_complete else missing):
+                return await render()
+        except* _NotCompiledError:
+            log.debug("a page waits for the templates %s", missing)
+        for name in sorted(missing):
+            await _compile_in_thread(name)
+            _COMPILED.names.add(name)
+
+
+async def _compile_in_thread(name: str) -> None:
+    await asyncio.to_thread(_bytecode, name)  # noqa: TID251 (never simulated)
+    # The thread competes with the loop for the interpreter, so let the loop catch up.
+    await asyncio.sleep(_THREAD_PAUSE_S)
 
 
 def _bytecode(name: str) -> dict[str, bytes]:
