@@ -74,13 +74,13 @@ _OPERATOR_COMMANDS = {
 
 
 @cache
-def _commands() -> Mapping[str, tuple[Callable[[], click.Command], str]]:
+def _commands(*, built_in: bool = False) -> Mapping[str, tuple[Callable[[], click.Command], str]]:
     """Map each command name to the function that imports it, and to its short help."""
 
     def lazily(table: Mapping[str, tuple[str, str]]) -> dict[str, tuple[Callable[[], Any], str]]:
         return {name: (partial(resolve_name, path), text) for name, (path, text) in table.items()}
 
-    provided = [each.commands for each in installed(CommandComponents).values()]
+    provided = [each.commands for each in installed(CommandComponents, built_in=built_in).values()]
     return {
         **lazily(_FIRST_COMMANDS),
         **{name: each for some in provided for name, each in some.items()},
@@ -149,17 +149,10 @@ class LazyGroup(click.Group):
         return list(_commands())
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        if cmd_name not in _commands():
+        # Looking for the commands of other packages reads the metadata of every installed one.
+        if (found := _commands(built_in=True).get(cmd_name) or _commands().get(cmd_name)) is None:
             return None
-        try:
-            command = _commands()[cmd_name][0]()
-        except ModuleNotFoundError as error:
-            if (error.name or "").partition(".")[0] == "ssgovern":
-                raise
-            raise click.ClickException(
-                f"`ss-govern {cmd_name}` needs the package {error.name}:"
-                " pip install '.[server]' in a checkout"
-            ) from error
+        command = found[0]()
         assert isinstance(command, click.Command), f"{cmd_name} is not a command"
         _keep_summaries_whole(command)
         if ctx.resilient_parsing:
@@ -214,6 +207,12 @@ class LazyGroup(click.Group):
             sys.exit(EXIT_USAGE)
         except click.ClickException as error:
             error.show()
+            sys.exit(EXIT_FAILED)
+        except ModuleNotFoundError as error:
+            if (error.name or "").partition(".")[0] == "ssgovern":
+                raise
+            advice = "pip install '.[server]' in a checkout"
+            click.echo(f"Error: this command needs the package {error.name}: {advice}", err=True)
             sys.exit(EXIT_FAILED)
         except SsGovernError as error:
             if debug:

@@ -2,12 +2,26 @@
 
 from __future__ import annotations
 
+import atexit
 import gc
 import os
 import signal
 import sys
 
 from ssgovern.cli.exits import EXIT_USAGE
+
+_SHORT_LIVED = frozenset(
+    ("get", "services", "status", "doctor", "config", "rules", "audit", "events", "access")
+)
+"""Imports are most of these commands' cost. A server must not stall on one, so it imports first."""
+_LAZY_PACKAGES = frozenset(("ssgovern", "click", "google", *sys.stdlib_module_names))
+"""The packages whose modules need no import for its side effects, except generated messages."""
+
+
+def _may_be_lazy(importer: str | None, name: str, _names: object) -> bool:
+    importer = importer or ""
+    is_needed_at_once = importer.endswith("_pb2") or name in ("typing", "dataclasses")
+    return importer.partition(".")[0] in _LAZY_PACKAGES and not is_needed_at_once
 
 
 def main() -> None:
@@ -18,6 +32,12 @@ def main() -> None:
     # Imports create no garbage, so the default of 700 would slow every start. A higher threshold
     # would let a command that runs for days, such as the gateway, keep its garbage for hours.
     gc.set_threshold(10_000)
+    if _SHORT_LIVED.intersection(sys.argv[1:2]):
+        sys.set_lazy_imports_filter(_may_be_lazy)
+        sys.set_lazy_imports("all")
+        gc.set_threshold(100_000)
+        # Otherwise the interpreter's end would search all modules for garbage.
+        atexit.register(gc.freeze)
     try:
         import click  # noqa: F401
     except ModuleNotFoundError:

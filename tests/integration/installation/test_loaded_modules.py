@@ -14,6 +14,8 @@ from support.processes import NodeProcess
 from support.proxies import Site, running_site
 from support.waiting import wait_until
 
+import ssgovern
+
 AT_EXIT = """
 import atexit, os, pathlib, sys
 def write():
@@ -93,3 +95,47 @@ print(*{name.split(".")[1] for name in sys.modules if name.startswith("ssgovern.
     servers = {"server", "core", "collector", "gateway", "capabilities", "protocols", "bridges"}
     assert "sdk" in folders.split()
     assert not {*servers, "cli"} & set(folders.split())
+
+
+@pytest.mark.parametrize(
+    ("words", "printed", "own_modules_max"),
+    [
+        ("config get a.yaml", "a: 1", 150),
+        ("config list", "a.yaml", 155),
+        ("config publish a.yaml", "a.yaml", 160),
+        ("get orders", "10.0.0.1", 140),
+        ("services", "orders", 140),
+        ("status", "version", 140),
+        ("rules list", "orders", 180),
+        ("doctor", "No fault", 265),
+    ],
+)
+def test_an_everyday_command_loads_little(
+    words: str, printed: str, own_modules_max: int, site: Site, loaded: Loaded, tmp_path: Path
+) -> None:
+    """It also works with lazy imports, which a forked command of other tests never meets."""
+    (tmp_path / "a.yaml").write_text("a: 1")
+    site.run(f"config publish {tmp_path / 'a.yaml'}")
+    site.apply("kind: call\nservice: orders\nrules:\n- {name: main, timeout: 2s}", options="")
+    command = [sys.executable, "-m", "ssgovern.cli.main", *words.split()]
+    env = {**site.env, "PYTHONPATH": str(tmp_path)}
+    with ssgovern.blocking.connect(site.node.address) as registry:
+        registry.register("orders", host="10.0.0.1", port=80)
+        done = subprocess.run(
+            command, env=env, cwd=tmp_path, capture_output=True, text=True, check=True
+        )
+    assert printed in done.stdout + done.stderr
+    modules = loaded("ssgovern.cli.app")
+    assert sum(name.startswith("ssgovern.") for name in modules) <= own_modules_max
+    assert not {"jinja2", "uvicorn", "httpx", "sqlite3", "grpc"} & set(modules)
+
+
+def test_an_http_client_loads_no_parser_of_configuration(
+    site: Site, loaded: Loaded, tmp_path: Path
+) -> None:
+    program = "import ssgovern; ssgovern.httpx.client()"
+    env = {**site.env, "PYTHONPATH": str(tmp_path)}
+    subprocess.run([sys.executable, "-c", program], env=env, check=True)
+    modules = loaded("ssgovern.httpx")
+    assert sum(name.startswith("ssgovern.") for name in modules) <= 260
+    assert not {"yaml", "tomllib", "xml", "difflib"} & set(modules)

@@ -14,13 +14,13 @@ from typing import Any, Literal, cast
 
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.configuration import profiles as spring
-from ssgovern.sdk.configuration.binding import Binder
 from ssgovern.sdk.configuration.fields import kind_of
-from ssgovern.sdk.configuration.model import Converter
 from ssgovern.sdk.configuration.placeholders import Placeholders
-from ssgovern.sdk.configuration.syntax import is_syntax_error, parse_documents
 from ssgovern.sdk.configuration.tree import EMPTY, ParseError, Unconverted, merged, walk
 from ssgovern.sdk.configuration.values import ConfigVersion
+lazy from ssgovern.sdk.configuration.binding import Binder
+lazy from ssgovern.sdk.configuration.model import Converter
+lazy from ssgovern.sdk.configuration.syntax import is_syntax_error, parse_documents
 
 _logger = logging.getLogger("ssgovern.config")
 
