@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 
+from ssgovern.capabilities.rules.enforcement.status import RuleStatus
 from ssgovern.capabilities.rules.enforcement.survey import RuleSurvey
 from ssgovern.capabilities.rules.enforcement.wording import OF_OLD_STARTERS
 from ssgovern.capabilities.rules.gateways import REVOCATION_WAIT_S, forget_command, gateways_except
 from ssgovern.capabilities.rules.java.dormancy import is_dormant
-from ssgovern.capabilities.rules.store import RuleStore
+from ssgovern.capabilities.rules.store import RuleStore, StoredDocument
 from ssgovern.cli.doctor.visit import DoctorVisit
 from ssgovern.cli.output import counted
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
 from ssgovern.model.names import place_options
+from ssgovern.runtime.concurrency import for_each
 from ssgovern.sdk.client.operating.namesakes import has_namesake
 from ssgovern.sdk.client.operating.subscribers import Subscriber
 from ssgovern.sdk.client.registry import Registry
@@ -24,8 +27,7 @@ from ssgovern.sdk.rules.language.items import (
     WITHHOLDS_CREDENTIALS,
     DocumentName,
 )
-from ssgovern.sdk.rules.language.model import EntryRule, RuleDocument
-from ssgovern.sdk.rules.language.parsing import read_canonical
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, EntryRule, RuleDocument
 from ssgovern.server.health.findings import Finding, found
 
 
@@ -44,38 +46,48 @@ async def check(visit: DoctorVisit) -> AsyncIterator[Finding]:
     A rule that some process does not enforce is only advice.
     """
     for registry in visit.namespaces:
-        services: dict[tuple[str, str], None] = {}
-        async for group, name in documents(registry):
-            services[group, name.service] = None
-            following = (await registry.configuration.followers(name.item, group=group)).subscribers
-            where = f"{name.title} in {registry.namespace}/{group}"
-            if rejections := [each.rejection for each in following if each.rejection]:
-                who = counted(len(rejections), "gateway" if name.kind == "entry" else "client")
-                problem = f"{who} cannot obey the rules {where}"
-                remedy = "correct the rules, or give those programs what the rules need."
-                yield Finding("rule-rejected", "warning", problem, remedy, rejections[0])
-            elif name.kind == "entry" and not following:
-                yield no_gateway(registry.namespace, group, name)
-            if name.kind == "entry":
-                version = await RuleStore(registry, group).get(name)
-                for finding in unsafe_edges(
-                    where, read_canonical(version.compiled).document, following
-                ):
+        for group in await registry.configuration.groups():
+            store = RuleStore(registry, group)
+            stored = await store.read(it for it in await store.listed() if store.is_own(it.name))
+            survey = RuleSurvey(store, visit.now_ms / 1000.0)
+            for findings in await for_each(stored, partial(_of_followers, store, survey)):
+                for finding in findings:
                     yield finding
-            if name.kind == "consumer":
-                store = RuleStore(registry, group)
-                current = (e for e in following if e.connected and e.behind_s < REVOCATION_WAIT_S)
-                if gateways := await gateways_except(store, name.service, current):
-                    who = counted(len(gateways), "gateway")
-                    problem = f"{who} stopped following {where}, and may accept revoked keys"
-                    command = forget_command(store, name.service)
-                    remedy = f"reconnect or stop each. If one no longer exists, run `{command}`."
-                    yield Finding("gateway-silent", "warning", problem, remedy, ", ".join(gateways))
+            # A rollout reaches the callers without rules by disabling instances.
+            stored = [document for document in stored if not document.is_of_rollout]
+            for is_wide in False, True:
+                some = [it for it in stored if (it.name.service == EVERY_SERVICE) == is_wide]
+                for finding in _unenforced(store, some, await survey.of_stored(some)):
+                    yield finding
         async for finding in withheld(registry, visit.now_ms):
             yield finding
-        for group, service in services:
-            for finding in await unenforced(RuleStore(registry, group), service, visit.now_ms):
-                yield finding
+
+
+async def _of_followers(
+    store: RuleStore, survey: RuleSurvey, stored: StoredDocument
+) -> list[Finding]:
+    name, namespace, findings = stored.name, store.registry.namespace, []
+    following = (await survey.followers(name.item, store.group)).subscribers
+    where = f"{name.title} in {namespace}/{store.group}"
+    if rejections := [client.rejection for client in following if client.rejection]:
+        who = counted(len(rejections), "gateway" if name.kind == "entry" else "client")
+        problem = f"{who} cannot obey the rules {where}"
+        remedy = "correct the rules, or give those programs what the rules need."
+        findings.append(Finding("rule-rejected", "warning", problem, remedy, rejections[0]))
+    elif name.kind == "entry" and not following:
+        findings.append(no_gateway(namespace, store.group, name))
+    if name.kind == "entry":
+        findings += unsafe_edges(where, stored.document, following)
+    if name.kind == "consumer":
+        current = (it for it in following if it.connected and it.behind_s < REVOCATION_WAIT_S)
+        if gateways := await gateways_except(store, name.service, current):
+            who = counted(len(gateways), "gateway")
+            problem = f"{who} stopped following {where}, and may accept revoked keys"
+            command = forget_command(store, name.service)
+            remedy = f"reconnect or stop each. If one no longer exists, run `{command}`."
+            detail = ", ".join(gateways)
+            findings.append(Finding("gateway-silent", "warning", problem, remedy, detail))
+    return findings
 
 
 def unsafe_edges(
@@ -110,11 +122,10 @@ def unsafe_edges(
             yield Finding("undeclared-balancer", "advice", problem, remedy, entry.id)
 
 
-async def unenforced(store: RuleStore, service: str, now_ms: int) -> list[Finding]:
-    """Return advice on each rule of a service that some process does not enforce."""
-    # A rollout reaches the callers without rules by disabling instances.
-    stored = [each for each in await store.stored(service) if not each.is_of_rollout]
-    statuses = await RuleSurvey(store, now_ms / 1000.0).of_stored(stored)
+def _unenforced(
+    store: RuleStore, stored: Sequence[StoredDocument], statuses: Sequence[RuleStatus]
+) -> list[Finding]:
+    """Return advice on each rule that some process does not enforce."""
     # A document that every process enforces is not meant for Sentinel or Dubbo.
     doubtful = {each.rule.partition("#")[0] for each in statuses if each.status != "enforced"}
     findings = [
@@ -123,7 +134,8 @@ async def unenforced(store: RuleStore, service: str, now_ms: int) -> list[Findin
         if each.name.title in doubtful and is_dormant(store.group, each.name, each.version.labels)
     ]
     for each in (each for each in statuses if each.is_faulty):
-        where = f"{each.rule.partition('#')[0]} in {store.registry.namespace}/{store.group}"
+        name = DocumentName.from_title(each.rule.partition("#")[0])
+        where = f"{name.title} in {store.registry.namespace}/{store.group}"
         if old := [it for it in each.shortfalls if it.cause in OF_OLD_STARTERS]:
             problem = f"a rule of {where} will begin to act when a Spring starter is upgraded"
             remedy = "check that you still want this rule, and then upgrade the starter."
@@ -133,7 +145,7 @@ async def unenforced(store: RuleStore, service: str, now_ms: int) -> list[Findin
                 continue
         words = "not enforced everywhere" if each.status == "unknown" else each.words
         place = place_options(store.registry.namespace, store.group)
-        command = f"ss-govern rules followers '{service}'{place}"
+        command = f"ss-govern rules followers '{name.service}'{place}"
         remedy = f"follow the advice above, and check with `{command}`."
         detail = f"{each.rule}: {' '.join(map(str, each.shortfalls))}"
         problem = f"a rule of {where} is {words}"

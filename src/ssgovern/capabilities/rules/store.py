@@ -7,6 +7,7 @@ apply to rules as they do to any item. A node's own client has all rights, so a 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple, TypeVarTuple
@@ -22,6 +23,7 @@ from ssgovern.errors import (
     RevisionConflictError,
 )
 from ssgovern.model import DEFAULT_GROUP, check_name
+from ssgovern.runtime.concurrency import for_each
 from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
@@ -59,6 +61,8 @@ Ts = TypeVarTuple("Ts")
 ROLLOUT_AUTHOR = "rollout "
 """The start of the author of a rollout's versions. No user's name has a space."""
 _SWITCH_TRIES = 5
+_LISTED_SINGLY_MAX = 8
+"""For more services than this, one listing of the whole group is cheaper."""
 
 
 class ListedDocument(NamedTuple):
@@ -207,15 +211,19 @@ class RuleStore:
 
         Raises unless the user may read each of the names.
         """
-        found: list[StoredDocument] = []
-        for service in dict.fromkeys(each.service for each in names):
+        services = dict.fromkeys(name.service for name in names)
+        listed: list[ListedDocument] = []
+        for some in [()] if len(services) > _LISTED_SINGLY_MAX else [(it,) for it in services]:
             # The first document of a team that may read only its own part finds none.
             with suppress(PermissionDeniedError):
-                found += await self.stored(service)
-        for name in sorted({*names} - {each.name for each in found}):
+                listed += (it for it in await self.listed(*some) if it.name.service in services)
+
+        async def check_readable(name: DocumentName) -> None:
             with suppress(NotFoundError):
                 await self.get(name)
-        return found
+
+        await for_each(sorted({*names} - {document.name for document in listed}), check_readable)
+        return await self.read(listed)
 
     async def stored(self, *services: str) -> list[StoredDocument]:
         """Like `listed`, but read the documents too."""
@@ -223,13 +231,13 @@ class RuleStore:
 
     async def read(self, documents: Iterable[ListedDocument]) -> list[StoredDocument]:
         """Read the listed versions of documents."""
-        found = []
-        for name, listed, trial in documents:
-            version = await self.get(name, listed.version)
-            found.append(
-                StoredDocument(name, version, trial, read_canonical(version.compiled).document)
-            )
-        return found
+
+        async def read_one(listed: ListedDocument) -> StoredDocument:
+            version = await self.get(listed.name, listed.version.version)
+            document = read_canonical(version.compiled).document
+            return StoredDocument(listed.name, version, listed.trial, document)
+
+        return await for_each(documents, read_one)
 
     async def get(self, name: DocumentName, version: int = 0) -> ConfigVersion:
         """Read a version of a document, by default the present one. Raises NotFoundError."""
@@ -331,13 +339,13 @@ class RuleStore:
                 "shared by all groups: apply it separately",
                 field="release",
             )
-        wanted = {}
+        wanted, parts = {}, Counter(change.name[:2] for change in changes)
         for document, checked, if_version in changes:
             version = pb.ConfigVersion(deleted=True, comment=comment)
             if checked is not None:
                 content = checked.text.encode()
                 version = pb.ConfigVersion(type="yaml", content=content, comment=comment)
-            has_sibling = sum(each.name[:2] == document[:2] for each in changes) > 1
+            has_sibling = parts[document[:2]] > 1
             wanted[document.item] = ToRelease(version, if_version, force=has_sibling)
         [group] = groups
         made = await self._items.release_versions(

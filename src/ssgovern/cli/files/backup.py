@@ -15,9 +15,10 @@ import click
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.files.credentials import CLOCKS_DIFFER_S, current_access
-from ssgovern.cli.files.stopped import ProgressLine, Stopped
+from ssgovern.cli.files.stopped import Stopped
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import Cell, bytes_text, counted, print_facts, print_json
+from ssgovern.cli.progress import ProgressLine
 from ssgovern.core.controller.access import EMPTY_ACCESS
 from ssgovern.core.controller.access_codec import change_from_wire
 from ssgovern.core.storage.backup import Backup, BackupWriter, Manifest, remove_leftovers

@@ -9,8 +9,9 @@ from pathlib import Path
 import click
 
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
-from ssgovern.cli.files.stopped import ProgressLine, Stopped
+from ssgovern.cli.files.stopped import Stopped
 from ssgovern.cli.output import print_json, toned
+from ssgovern.cli.progress import ProgressLine
 from ssgovern.core.storage.salvage import Salvage
 from ssgovern.server.node.config.processes import directory_of, find_directories
 from ssgovern.server.node.offline.fsck import Finding, Report, check

@@ -7,12 +7,9 @@ converted to ConfigError here.
 from __future__ import annotations
 
 import asyncio
-import time
 from pathlib import Path
 from types import TracebackType
-from typing import TextIO
 
-from ssgovern.cli.output import is_terminal
 from ssgovern.core.storage.overlay import OverlayDisk
 from ssgovern.errors import ConfigError
 from ssgovern.runtime import Disk
@@ -91,27 +88,3 @@ class Stopped:
             except OSError as error:
                 raise ConfigError(f"cannot use {path}: {error.strerror or error}") from error
         return self._disks[key]
-
-
-class ProgressLine:
-    """Prints progress: in place on a terminal, otherwise one line every few seconds."""
-
-    def __init__(self, out: TextIO) -> None:
-        self._out = out
-        self._in_place = is_terminal(out)
-        self._next_s = time.monotonic() + 1.0
-
-    def show(self, text: str) -> None:
-        """Print the text, unless the previous update was too recent."""
-        now_s = time.monotonic()
-        if now_s < self._next_s:
-            return
-        self._next_s = now_s + (0.1 if self._in_place else 5.0)
-        self._out.write(f"\r\x1b[K{text}" if self._in_place else f"{text}\n")
-        self._out.flush()
-
-    def end(self) -> None:
-        """Clear the line."""
-        if self._in_place:
-            self._out.write("\r\x1b[K")
-            self._out.flush()

@@ -4,7 +4,6 @@ and from it.
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
@@ -15,6 +14,7 @@ from ssgovern.bridges.migrate.copies import SideInstance
 from ssgovern.bridges.migrate.item_steps import OldItem
 from ssgovern.bridges.migrate.mirror import TargetTraits
 from ssgovern.errors import SsGovernError
+from ssgovern.runtime import concurrency
 
 REQUESTS_AT_ONCE = 8
 
@@ -105,29 +105,8 @@ def unwrapped() -> Iterator[None]:
 async def for_each[T, R](
     items: Iterable[T], call: Callable[[T], Awaitable[R]], at_once: int = REQUESTS_AT_ONCE
 ) -> list[R]:
-    """Call a function for each item, a few at a time; return the results in item order.
-
-    The first failure is raised after the running calls have ended, and no further call starts.
-    """
-    pending = enumerate(items)
-    results: dict[int, R] = {}
-    failures: list[Exception] = []
-
-    async def work() -> None:
-        for index, item in pending:
-            if failures:
-                return
-            try:
-                results[index] = await call(item)
-            except FAILURES as error:
-                failures.append(error)
-
-    async with asyncio.TaskGroup() as tasks:
-        for _ in range(at_once):
-            tasks.create_task(work())
-    if failures:
-        raise failures[0]
-    return [results[index] for index in range(len(results))]
+    """Call a function for each item, few enough at a time for another product's server."""
+    return await concurrency.for_each(items, call, at_once)
 
 
 async def lost_among(

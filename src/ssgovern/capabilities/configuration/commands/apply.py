@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 
@@ -36,6 +37,7 @@ from ssgovern.capabilities.configuration.validating.validation import (
     Validation,
     validate,
 )
+from ssgovern.cli.bulk import in_batches, reporting_stop
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED
 from ssgovern.cli.options import Target, client_command
@@ -175,9 +177,10 @@ async def apply(
         sync = ItemSync(
             target, configuration, "file", dry_run=dry_run, comment=comment, accept=accept
         )
-        await sync.make(
-            group, wanted_of(files, secrets), prune=prune, release=release, strict=strict
-        )
+        with reporting_stop(sync.done):
+            await sync.make(
+                group, wanted_of(files, secrets), prune=prune, release=release, strict=strict
+            )
         code = sync.report()
         if dry_run or wait_s is None:
             return code
@@ -190,8 +193,8 @@ async def apply(
                 click.echo(error.message, err=True)
                 awaited.pop(name, None)
                 code = EXIT_FAILED
-        for name in awaited:
-            delivery = await wait_for_programs(registry, name, group, wait_s)
+        wait = partial(wait_for_programs, registry, group=group, wait_s=wait_s)
+        async for name, delivery in in_batches([*awaited], wait, "waiting"):
             if not delivery.complete:
                 click.echo(f"{visible(name)}: {missing(delivery)}", err=True)
                 code = EXIT_FAILED

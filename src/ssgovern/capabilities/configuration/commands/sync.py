@@ -1,6 +1,6 @@
 """Brings items to a desired state, for `config apply`, `import` and `copy`.
 
-The caller supplies the desired items, whose contents are read one at a time. Invariants: each diff
+The caller supplies the desired items, whose contents are read in batches. Invariants: each diff
 is shown before it is applied; an item that was changed concurrently is not overwritten.
 """
 
@@ -8,8 +8,10 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from fnmatch import fnmatchcase
+from functools import partial
 from typing import NamedTuple
 
 import click
@@ -21,14 +23,15 @@ from ssgovern.capabilities.configuration.commands.warnings import (
     print_review,
 )
 from ssgovern.capabilities.configuration.validating.formats import claim_on
+from ssgovern.cli.bulk import Ordering, in_batches, make_changes, results_of
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.errors import InvalidArgumentError, PermissionDeniedError
 from ssgovern.model.topics import SCHEMA
+from ssgovern.runtime.concurrency import for_each
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.drafts import new_version
-from ssgovern.sdk.configuration.hazards import in_safe_order
 from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.sdk.configuration.review import reviewed
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
@@ -131,9 +134,26 @@ def changes(
         # None of the desired items is a traffic rule, so do not delete the existing rules. Rules
         # are usually kept in a separate folder and applied with a separate command.
         gone = [name for name in gone if claim_on(name) is None]
+    replaced = set(changed)
     for name in sorted((*changed, *gone), key=lambda each: not each.endswith(SCHEMA)):
-        force = name.removesuffix(SCHEMA) in changed and name.endswith(SCHEMA)
+        force = name.removesuffix(SCHEMA) in replaced and name.endswith(SCHEMA)
         yield PlannedChange(name, wanted.get(name), present.get(name), force)
+
+
+def _ordering_of(change: PlannedChange) -> Ordering:
+    """Schemas come first and deletions last, and each rule waits for the changes before it."""
+    rule = change.name if claim_on(change.name) else ""
+    return Ordering((change.name.endswith(SCHEMA), change.wanted is None, rule), change.name)
+
+
+class _Preview(NamedTuple):
+    """What is read before a change is shown."""
+
+    content: bytes | None
+    before: ConfigVersion | None
+    """The version to compare the content with."""
+    refusal: str
+    """In a dry run, why a node would reject the change."""
 
 
 async def _to_review(group: str, change: PlannedChange) -> pb.ReviewedItem:
@@ -183,37 +203,28 @@ class ItemSync:
 
         A hazard that is not accepted ends the command beforehand. With `strict`, any warning does.
         """
-        released: dict[str, ToRelease] = {}
         items = await self._configuration.items(group=group)
         present = {each.name: each.version for each in items}
         found = list(changes(wanted, present, prune=prune))
         self._looked_at += len(wanted) + sum(each.wanted is None for each in found)
         names = {each.name for each in found}
-        risky = (it for it in found if self._dry_run or strict or claim_on(it.name))
-        asked = [await _to_review(group, change) for change in risky if not change.is_secret]
+        risky = [it for it in found if self._dry_run or strict or claim_on(it.name)]
+        risky = [change for change in risky if not change.is_secret]
+        asked = await results_of(risky, partial(_to_review, group), "reading")
         warnings = await self._configuration.review_versions(asked)
         check_review(warnings, self._accept, strict=strict)
         self._warnings += warnings if self._dry_run else ()
 
-        async def make(change: PlannedChange) -> None:
-            content = None if change.wanted is None else await change.wanted.read()
-            if not self._target.json:
-                await self._show(group, change, content)
-            if release and not self._dry_run:
-                released[change.name] = self._to_release(change, content)
-            elif not self._dry_run:
-                made = await self._publish(group, change, content)
-                self._count(change, made.version)
-                self._warnings += made.warnings
-                if not made.version:
-                    self.proposed[group, change.name] = made.proposal
-                    if not self._target.json:
-                        print_published(self._target, change.name, replace(made, warnings=()), None)
-            elif content is not None and not names & {change.name + SCHEMA, SCHEMA}:
-                await self._check(group, change, content)
+        preview = partial(self._preview, group, names)
+        if not (release or self._dry_run):
+            await self._publish_all(group, found, preview)
+            return
+        released: dict[str, ToRelease] = {}
+        async for change, previewed in in_batches(found, preview, "comparing"):
+            self._show(group, change, previewed)
+            if not self._dry_run:
+                released[change.name] = self._to_release(change, previewed.content)
             self.done.append((group, change))
-
-        await in_safe_order(found, make)
         if release and released:
             published = await self._configuration.release_versions(
                 release, released, group=group, accept=self._accept
@@ -222,6 +233,36 @@ class ItemSync:
             self._warnings += await self._configuration.review_release(published, group=group)
             for change in found:
                 self._count(change, versions[change.name])
+
+    async def _publish_all(
+        self,
+        group: str,
+        found: Sequence[PlannedChange],
+        preview: Callable[[PlannedChange], Awaitable[_Preview]],
+    ) -> None:
+        contents: dict[str, bytes | None] = {}
+        versions: dict[str, ConfigVersion] = {}
+
+        async def show(batch: Sequence[PlannedChange]) -> None:
+            contents.clear()
+            for change, previewed in zip(batch, await for_each(batch, preview), strict=True):
+                self._show(group, change, previewed)
+                contents[change.name] = previewed.content
+
+        async def publish(change: PlannedChange) -> None:
+            versions[change.name] = await self._publish(group, change, contents[change.name])
+
+        def on_made(change: PlannedChange) -> None:
+            made = versions.pop(change.name)
+            self._count(change, made.version)
+            self._warnings += made.warnings
+            if not made.version:
+                self.proposed[group, change.name] = made.proposal
+                if not self._target.json:
+                    print_published(self._target, change.name, replace(made, warnings=()), None)
+            self.done.append((group, change))
+
+        await make_changes(found, _ordering_of, publish, on_made, show)
 
     def _count(self, change: PlannedChange, version: int) -> None:
         """Count a change by its outcome. A compared secret that was equal keeps its version."""
@@ -268,19 +309,33 @@ class ItemSync:
             click.echo(f"{summary}.", err=True)
         return EXIT_FAILED if self._refused else EXIT_OK
 
-    async def _show(self, group: str, change: PlannedChange, content: bytes | None) -> None:
-        place = "" if group == self._target.group_name else f"{visible(group)}/"
-        click.echo(f"{change.verb} {place}{visible(change.name)}")
-        if change.present is not None and content is not None and not change.is_secret:
-            number = change.present.version
-            before = await self._configuration.get(change.name, number, group=group)
-            if note_if_binary(before.content, content):
-                return
-            old, new = (before.content or b"").decode(), content.decode()
-            show_difference(old, new, change.name, str(number), self._source)
+    async def _preview(
+        self, group: str, names: AbstractSet[str], change: PlannedChange
+    ) -> _Preview:
+        """`names` are those of all items that change."""
+        if change.wanted is None:
+            return _Preview(None, None, "")
+        content, before, refusal = await change.wanted.read(), None, ""
+        if change.present is not None and not (change.is_secret or self._target.json):
+            before = await self._configuration.get(change.name, change.present.version, group=group)
+        if self._dry_run and names.isdisjoint((change.name + SCHEMA, SCHEMA)):
+            refusal = await self._refusal_of(group, change, content)
+        return _Preview(content, before, refusal)
 
-    async def _check(self, group: str, change: PlannedChange, content: bytes) -> None:
-        """Ask a node to validate a change, and print the reason if the node would reject it."""
+    def _show(self, group: str, change: PlannedChange, previewed: _Preview) -> None:
+        content, before, refusal = previewed
+        if not self._target.json:
+            place = "" if group == self._target.group_name else f"{visible(group)}/"
+            click.echo(f"{change.verb} {place}{visible(change.name)}")
+        if not (before is None or content is None or note_if_binary(before.content, content)):
+            old, new = (before.content or b"").decode(), content.decode()
+            show_difference(old, new, change.name, str(before.version), self._source)
+        if refusal:
+            click.echo(f"Would be refused: {refusal}", err=True)
+            self._refused += 1
+
+    async def _refusal_of(self, group: str, change: PlannedChange, content: bytes) -> str:
+        """Ask a node to validate a change, and return why it would reject it."""
         assert change.wanted is not None, "a change with content is not a deletion"
         try:
             await self._configuration.check(
@@ -293,10 +348,10 @@ class ItemSync:
             )
         except PermissionDeniedError:
             # A read-only user cannot run the check, but still gets the diff.
-            return
+            return ""
         except InvalidArgumentError as error:
-            click.echo(f"Would be refused: {error.message}", err=True)
-            self._refused += 1
+            return error.message
+        return ""
 
     async def _publish(
         self, group: str, change: PlannedChange, content: bytes | None

@@ -40,6 +40,7 @@ from ssgovern.capabilities.configuration.content.zips import (
     ExportChoice,
     write_archive,
 )
+from ssgovern.cli.bulk import in_batches, reporting_stop
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_OK
 from ssgovern.cli.namespace_options import in_chosen_namespace
@@ -50,7 +51,6 @@ from ssgovern.errors import (
     LimitExceededError,
     NotFoundError,
     PermissionDeniedError,
-    SsGovernError,
 )
 from ssgovern.model import ServiceKey, check_name
 from ssgovern.sdk.configuration.configuration import Configuration
@@ -122,16 +122,9 @@ async def _other_groups_hint(target: Target, configuration: Configuration) -> st
 async def _make(sync: ItemSync, wanted: Wanted, left_out: Sequence[TransferNote]) -> int:
     """Bring all groups to the desired state, and report how far that got."""
     try:
-        for group, items in sorted(wanted.items()):
-            await sync.make(group, items)
-    except SsGovernError:
-        if sync.done:
-            click.echo(
-                f"stopped after the {counted(len(sync.done), 'change')} before this error: correct"
-                " it and run the command again for the rest",
-                err=True,
-            )
-        raise
+        with reporting_stop(sync.done):
+            for group, items in sorted(wanted.items()):
+                await sync.make(group, items)
     finally:
         _show_left_out(left_out)
     return sync.report([(each.name, each.reason) for each in left_out])
@@ -329,12 +322,16 @@ async def export_items(target: Target, file: Path, prefix: str, all_groups: bool
             if choice.accept(group, each.name, secret=each.version.secret, trial=each.trial)
         ]
         hint = "" if all_groups else await _other_groups_hint(target, configuration)
+
+        async def read(listed: tuple[str, ConfigItem]) -> ConfigVersion:
+            group, item = listed
+            # Read the listed version, because a newer one may be secret.
+            return await configuration.get(item.name, item.version.version, group=group)
+
         try:
             with replacing(file, 0o600) as out, write_archive(out) as add:
-                for group, each in chosen:
-                    # Read the listed version, because a newer one may be secret.
-                    number = each.version.version
-                    add(group, each.name, await configuration.get(each.name, number, group=group))
+                async for (group, item), version in in_batches(chosen, read, "reading"):
+                    add(group, item.name, version)
         except OSError as error:
             raise click.ClickException(unwritable(file, error)) from error
     groups = sorted({group for group, _ in chosen})

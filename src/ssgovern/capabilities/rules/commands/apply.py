@@ -37,16 +37,16 @@ from ssgovern.capabilities.rules.store import (
     RuleStore,
     StoredDocument,
 )
+from ssgovern.cli.bulk import Ordering, make_changes, reporting_stop, results_of
 from ssgovern.cli.connection import connected
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target, client_command
 from ssgovern.cli.output import counted, print_json
 from ssgovern.cli.services.groups import print_group_advice
 from ssgovern.errors import PermissionDeniedError, RevisionConflictError, SsGovernError
-from ssgovern.sdk.configuration.hazards import in_safe_order
 from ssgovern.sdk.configuration.values import ChangeWarning
 from ssgovern.sdk.rules.language.items import DocumentName
-from ssgovern.sdk.rules.language.model import Rule
+from ssgovern.sdk.rules.language.model import EVERY_SERVICE, GATEWAY_KINDS, Rule
 
 paths_argument = click.argument(
     "paths",
@@ -79,7 +79,8 @@ async def _plan(
     ]
     # `ss-govern consumers` writes documents that are in nobody's files.
     gone = [name for name in gone if name.kind != "consumer"]
-    kept = [each.document for name, each in stored.items() if name not in (*local, *gone)]
+    replaced = {*local, *gone}
+    kept = [each.document for name, each in stored.items() if name not in replaced]
     check_together(local.values(), list(filter(None, kept)))
     changes += (RuleChange(name, "delete") for name in gone)
     for change in changes:
@@ -121,13 +122,22 @@ def _check_version(
 
 async def _denials(store: RuleStore, changed: Sequence[LocalDocument]) -> list[SsGovernError]:
     """Ask the nodes about rights first, so that a denial does not leave half of the changes."""
-    found: list[SsGovernError] = []
-    for each in changed:
+
+    async def denial_of(document: LocalDocument) -> SsGovernError | None:
         try:
-            await store.try_publish(each.checked, force=True)
+            await store.try_publish(document.checked, force=True)
         except PermissionDeniedError as error:
-            found.append(error)
-    return found
+            return error
+        return None
+
+    return [*filter(None, await results_of(changed, denial_of, "checking"))]
+
+
+def _ordering_of(change: RuleChange) -> Ordering:
+    """Documents that concern several services keep their place among the others."""
+    name = change.name
+    is_shared = name.service == EVERY_SERVICE or name.kind in GATEWAY_KINDS
+    return Ordering((change.action == "delete", is_shared and name.service), name.service)
 
 
 async def _wakings(
@@ -276,17 +286,18 @@ async def apply(
             texts = {it.name: local[it.name] for it in risky if it.name in local}
             check_review(await _review(store, texts, risky), accept, strict=False)
         is_release = release is not None and not dry_run
+        parts = Counter(change.name[:2] for change in changes)
+        listed = {change.name for change in changes[:LISTED_MAX]}
+        made: list[RuleChange] = []
 
         async def make(change: RuleChange) -> None:
             name, before = change.name, stored.get(change.name)
             newest = 0 if before is None else before.newest
             if name in local and target.json:
                 change.unable = await unable_clients(store, local[name].checked.document)
-            if is_release:
+            if is_release or dry_run:
                 return
-            if dry_run and not target.json:
-                show_difference(*_texts(name, local, stored), name.title, "stored", "local")
-            elif not dry_run and name in local:
+            if name in local:
                 change.version = await store.publish(
                     local[name].checked,
                     comment=comment,
@@ -295,26 +306,36 @@ async def apply(
                     # If several documents of one service and kind change, do not check them against
                     # each other. They are published one by one, and a state in between might fail
                     # the check. `_plan` has already checked the final state.
-                    force=sum(each.name[:2] == name[:2] for each in changes) > 1,
+                    force=parts[name[:2]] > 1,
                 )
-            elif not dry_run:
+            else:
                 change.version = await store.delete(name, comment=comment, if_version=newest)
-            if change in changes[:LISTED_MAX] or not change.is_routine:
+
+        def on_made(change: RuleChange) -> None:
+            made.append(change)
+            if dry_run and not target.json:
+                texts = _texts(change.name, local, stored)
+                show_difference(*texts, change.name.title, "stored", "local")
+            if change.name in listed or not change.is_routine:
                 print_change(target, store, change)
 
-        await in_safe_order(changes, make)
-        if is_release and changes:
-            await _release(store, release or "", changes, local, stored, comment)
-            for number, change in enumerate(changes):
-                if number < LISTED_MAX or not change.is_routine:
-                    print_change(target, store, change)
+        if is_release or dry_run:
+            await results_of(changes, make, "checking")
+            if is_release and changes:
+                await _release(store, release or "", changes, local, stored, comment)
+            for change in changes:
+                on_made(change)
+        else:
+            with reporting_stop(made):
+                await make_changes(changes, _ordering_of, make, on_made)
         if (more := sum(each.is_routine for each in changes[LISTED_MAX:])) and not target.json:
             click.echo(f"published {counted(more, 'more document')}")
         if not (changes or target.json):
             click.echo(f"nothing to change in {counted(len(local), 'document')}")
         # Wait for unchanged documents too, so that a pipeline that is run again after a time-out
         # still waits for the clients.
-        same = [name for name in local if all(name != each.name for each in changes)]
+        changed = {change.name for change in changes}
+        same = [name for name in local if name not in changed]
         # Look the instances up last, so that this cannot delay a change in an emergency.
         if not (strict or dry_run):
             warnings += await _review(store, local, changes)
@@ -350,5 +371,8 @@ async def _release(
         for name in (each.name for each in changes)
     ]
     numbers = await store.release(release, wanted, comment=comment)
-    for change in changes:
+
+    async def read(change: RuleChange) -> None:
         change.version = await store.get(change.name, numbers[change.name])
+
+    await results_of(changes, read, "reading")

@@ -32,10 +32,12 @@ from ssgovern.capabilities.rules.gateways import unconfirmed_gateways
 from ssgovern.capabilities.rules.store import (
     RuleStore,
 )
+from ssgovern.cli.bulk import in_batches
 from ssgovern.cli.exits import EXIT_FAILED, EXIT_OK
 from ssgovern.cli.options import Target
 from ssgovern.cli.output import counted, print_json, visible
 from ssgovern.cli.services.drain import missing, print_warnings, warn_of_dead_nodes
+from ssgovern.sdk.client.operating.subscribers import Delivery, Subscriber
 from ssgovern.sdk.configuration.values import ChangeWarning, ConfigVersion
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.model import RuleDocument
@@ -152,9 +154,15 @@ async def finish(
     deadline_s = time.monotonic() + (wait_s or 0.0)
     if wait_s is not None:
         failures = await unapproved(store, changes, wait_s)
-        received = 0
-        for name in [*(each.name for each in changes if each.name not in failures), *also]:
+        received, versions = 0, {change.name: change.version for change in changes}
+
+        async def wait(name: DocumentName) -> tuple[Delivery, Sequence[Subscriber]]:
             delivery = await store.wait_applied(name, max(1.0, deadline_s - time.monotonic()))
+            is_listed = delivery.complete and name in versions
+            return delivery, await store.following(name) if is_listed else ()
+
+        awaited = [*(name for name in versions if name not in failures), *also]
+        async for name, (delivery, following) in in_batches(awaited, wait, "waiting"):
             if not delivery.complete:
                 failures[name] = missing(delivery)
             elif name.kind == "consumer" and (
@@ -163,9 +171,8 @@ async def finish(
                 failures[name] = visible(
                     f"these gateways have not confirmed it: {', '.join(gateways)}"
                 )
-            elif name not in also:
-                following = await store.following(name)
-                version = next(each.version for each in changes if each.name == name)
+            elif name in versions:
+                version = versions[name]
                 programs = users_of(version, following)
                 if version and version.audience is not None and not programs:
                     failures[name] = unreached(version)

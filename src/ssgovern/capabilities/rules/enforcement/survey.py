@@ -8,9 +8,11 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Hashable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
+from functools import partial
+from typing import Any, cast
 
 from ssgovern.capabilities.rules.enforcement.evidence import ServiceEvidence, interfaces_in
 from ssgovern.capabilities.rules.enforcement.judging import (
@@ -37,6 +39,7 @@ from ssgovern.errors import (
 )
 from ssgovern.model import DEFAULT_GROUP, Instance, ServiceKey
 from ssgovern.model.instance import is_of_dubbo
+from ssgovern.runtime.concurrency import for_each
 from ssgovern.sdk.calls.records.counts import OLD_MARKS
 from ssgovern.sdk.client.operating.namesakes import has_namesake, other_registrations
 from ssgovern.sdk.client.operating.subscribers import ServiceSubscribers, Subscriber
@@ -51,6 +54,10 @@ PATIENCE_S = 10.0
 """The time for one service. A node that is away must not hold up a command for long."""
 HANDLER_PATIENCE_S = 2.0
 """The time for a whole survey in the HTTP API and the console, whose requests have a deadline."""
+_LISTED_SINGLY_MAX = 8
+
+type _Judged = tuple[ServiceEvidence, set[str]] | SsGovernError
+"""The evidence about a service with the ids of its overridden rules, or why there is none."""
 
 
 class RuleSurvey:
@@ -71,13 +78,23 @@ class RuleSurvey:
         self._patience_s = PATIENCE_S if patience_s is None else patience_s
         self._has_deadline = patience_s is not None
         self._may_read = may_read or (lambda _: True)
-        self._followers: dict[tuple[str, str], ServiceSubscribers] = {}
-        self._listed: list[ServiceKey] = []
-        """All readable services, if a rule for `*` has needed them."""
-        self._mappings: dict[str, set[str]] = {}
-        self._providers: dict[str, set[str]] = {}
-        self._consumers: dict[str, dict[str, str]] | None = None
-        self._marked: dict[str, set[str]] = {}
+        self._answers: dict[Hashable, Any] = {}
+        self._asking: dict[Hashable, asyncio.Lock] = {}
+        self._lists_all = False
+        """Whether so many services are surveyed that one listing of all is cheaper."""
+
+    async def _once[T](self, question: Hashable, ask: Callable[[], Awaitable[T]]) -> T:
+        """Ask a question for all services that need its answer, unless it fails."""
+        if question not in self._answers:
+            async with self._asking.setdefault(question, asyncio.Lock()):
+                if question not in self._answers:
+                    self._answers[question] = await ask()
+        return cast("T", self._answers[question])
+
+    async def followers(self, item: str, group: str) -> ServiceSubscribers:
+        """Return the clients that follow an item. Raises SsGovernError."""
+        ask = partial(self._store.items.followers, item, group=group)
+        return await self._once(("followers", item, group), ask)
 
     async def of_service(self, service: str) -> list[RuleStatus]:
         """Return the statuses of the stored rules that apply to a service, or to `*`."""
@@ -132,56 +149,73 @@ class RuleSurvey:
         alarms = [each for each in documents if each.kind == "alarm"]
         others = [each for each in documents if each.kind != "alarm"]
         wide = [each for each in others if each.service == EVERY_SERVICE]
-        pending = {each.title for each in documents}
-        surveyed: list[ServiceEvidence] = []
+        applying: dict[ServiceKey, list[RuleDocument]] = {}
+        judged: dict[ServiceKey, _Judged] = {}
+        unchecked, reason = documents, ""
 
         def add(some: Iterable[RuleDocument], status: ProcessStatus) -> None:
             for rule in (rule for each in some for rule in each.rules):
                 statuses[rule.id].append(status)
+
+        async def look_at(key: ServiceKey) -> None:
+            own = [document for document in applying[key] if document.service != EVERY_SERVICE]
+            try:
+                evidence = await self._evidence(key, applying[key], versions)
+                judged[key] = evidence, await self._overridden(key.service, own)
+            except SsGovernError as error:
+                judged[key] = error
+            else:
+                if not (self._has_deadline or timeout.expired()):
+                    timeout.reschedule(asyncio.get_running_loop().time() + self._patience_s)
 
         try:
             async with asyncio.timeout(self._patience_s) as timeout:
                 services = await self._services(others, only)
                 if len(services) > limits.STATUS_SERVICES_MAX:
                     add(wide, ProcessStatus("", "not-checked", "there are too many services"))
-                wide_left = limits.STATUS_SERVICES_MAX
-                for key, is_wide in services.items():
-                    own = [
-                        e
-                        for e in others
-                        if e.service == key.service and key.group == self._store.group
-                    ]
-                    wide_left -= is_wide
-                    if not (applying := own + wide * (is_wide and wide_left >= 0)):
-                        continue
-                    try:
-                        evidence = await self._evidence(key, applying, versions)
-                        overridden = await self._overridden(key.service, own)
-                    except SsGovernError as error:
-                        add(applying, ProcessStatus("", "not-checked", error.message))
-                    else:
-                        for document, rule in ((d, r) for d in applying for r in d.rules):
-                            statuses[rule.id] += (
-                                [ProcessStatus("", "overridden")]
-                                if rule.id in overridden
-                                else process_statuses(rule, document, evidence)
-                            )
-                        surveyed.append(evidence)
-                        if not self._has_deadline:
-                            timeout.reschedule(asyncio.get_running_loop().time() + self._patience_s)
-                    pending -= {each.title for each in own}
-                pending -= {each.title for each in wide}
+                applying, unchecked = self._applying(services, others), alarms
+                self._lists_all |= len(applying) > _LISTED_SINGLY_MAX
+                await for_each(applying, look_at)
                 if alarms:
                     add(alarms, await self._of_collectors())
+                unchecked = []
         except (SsGovernError, TimeoutError) as error:
             reason = error.message if isinstance(error, SsGovernError) else "it takes too long"
-            add(
-                (e for e in documents if e.title in pending),
-                ProcessStatus("", "not-checked", reason),
-            )
+        surveyed, skipped = [], {document.title: document for document in unchecked}
+        for key, some in applying.items():
+            if (outcome := judged.get(key)) is None:
+                skipped |= {document.title: document for document in some}
+            elif isinstance(outcome, SsGovernError):
+                add(some, ProcessStatus("", "not-checked", outcome.message))
+            else:
+                evidence, overridden = outcome
+                surveyed.append(evidence)
+                for document, rule in ((it, rule) for it in some for rule in it.rules):
+                    statuses[rule.id] += (
+                        [ProcessStatus("", "overridden")]
+                        if rule.id in overridden
+                        else process_statuses(rule, document, evidence)
+                    )
+        add(skipped.values(), ProcessStatus("", "not-checked", reason))
         statuses |= {k: v for k, v in _weakened_breakers(surveyed).items() if k not in statuses}
         idle = [ProcessStatus("", "no-instances")]
         return [RuleStatus.of(rule, found or idle) for rule, found in statuses.items()]
+
+    def _applying(
+        self, services: Mapping[ServiceKey, bool], documents: Sequence[RuleDocument]
+    ) -> dict[ServiceKey, list[RuleDocument]]:
+        """Return the documents to judge at each service that has any."""
+        by_service: dict[str, list[RuleDocument]] = {}
+        for document in documents:
+            by_service.setdefault(document.service, []).append(document)
+        wide, wide_left = by_service.pop(EVERY_SERVICE, []), limits.STATUS_SERVICES_MAX
+        applying = {}
+        for key, is_wide in services.items():
+            own = by_service.get(key.service, []) if key.group == self._store.group else []
+            wide_left -= is_wide
+            if some := own + (wide if is_wide and wide_left >= 0 else []):
+                applying[key] = some
+        return applying
 
     async def _services(
         self, documents: Sequence[RuleDocument], only: str
@@ -193,8 +227,8 @@ class RuleSurvey:
         if EVERY_SERVICE in named and only != EVERY_SERVICE:
             found[place] = True
         elif EVERY_SERVICE in named:
-            self._listed = await self._readable("")
-            found |= dict.fromkeys(self._listed, True)
+            self._lists_all = True
+            found |= dict.fromkeys(await self._readable(""), True)
         return found
 
     async def _evidence(
@@ -267,7 +301,7 @@ class RuleSurvey:
     ) -> list[tuple[Sequence[Instance], ServiceSubscribers]]:
         """Return the instances and callers of its Dubbo ports in other readable groups."""
         try:
-            listed = self._listed or await self._readable(key.service)
+            listed = await self._namesakes(key.service)
             others = await other_registrations(self._registry, key, own, listed)
             return [
                 (instances, _complete(await self._registry.capability("rules").callers(other)))
@@ -278,7 +312,20 @@ class RuleSurvey:
             return []
 
     async def _readable(self, prefix: str) -> list[ServiceKey]:
-        return [e.key for e in await self._registry.services(prefix) if self._may_read(e.key)]
+        listed = await self._once(("services", prefix), partial(self._registry.services, prefix))
+        return [summary.key for summary in listed if self._may_read(summary.key)]
+
+    async def _namesakes(self, service: str) -> list[ServiceKey]:
+        """Return the readable services of a name, in all groups."""
+        prefix = "" if self._lists_all else service
+
+        async def by_name() -> dict[str, list[ServiceKey]]:
+            found: dict[str, list[ServiceKey]] = {}
+            for key in await self._readable(prefix):
+                found.setdefault(key.service, []).append(key)
+            return found
+
+        return (await self._once(("namesakes", prefix), by_name)).get(service, [])
 
     async def _with_interfaces(self, evidence: ServiceEvidence) -> ServiceEvidence:
         rules = *evidence.rules.routes, *evidence.rules.switches, *evidence.rules.calls
@@ -326,16 +373,17 @@ class RuleSurvey:
 
     async def _marking(self, sign: str) -> set[str]:
         """Return the services with a sign of marks in the last hour, as far as that is known."""
-        if sign not in self._marked:
-            self._marked[sign] = set()
+
+        async def ask() -> set[str]:
             with suppress(SsGovernError, TimeoutError):
                 async with asyncio.timeout(self._patience_s / 4):
                     answer = await self._ask_telemetry(
                         "signs", sign=sign, since="1h", is_summed=True
                     )
-                signs = json.loads(answer.answer_json)["signs"]
-                self._marked[sign] = {service for _, service, *_ in signs}
-        return self._marked[sign]
+                return {service for _, service, *_ in json.loads(answer.answer_json)["signs"]}
+            return set()
+
+        return await self._once(("signs", sign), ask)
 
     async def _ask_telemetry(
         self, kind: str, **fields: object
@@ -350,22 +398,29 @@ class RuleSurvey:
         self, evidence: ServiceEvidence, documents: Sequence[RuleDocument]
     ) -> ServiceEvidence:
         """Add what can keep the rules from the consumers of a Dubbo application."""
-        evidence = replace(evidence, replaced=await self._replaced(evidence.service))
+        replaced = await self._once("replaced", self._replaced)
+        evidence = replace(evidence, replaced=replaced.get(evidence.service, []))
         rules = evidence.rules
         if not (rules.routes or rules.switches or rules.lanes):
             return evidence
-        old = dict(sorted((await self._old_consumers()).get(evidence.service, {}).items()))
+        old = dict(
+            sorted(
+                (await self._once("consumers", self._old_consumers))
+                .get(evidence.service, {})
+                .items()
+            )
+        )
         has_split = bool(old) and await self._has_split(evidence, documents)
         return replace(evidence, old_consumers=old, has_split=has_split)
 
-    async def _replaced(self, application: str) -> list[JavaName]:
-        """Return the published rules of Dubbo for an application, as far as the user may read."""
-        found = []
+    async def _replaced(self) -> dict[str, list[JavaName]]:
+        """Return the published rules of Dubbo by application, as far as the user may read."""
+        found: dict[str, list[JavaName]] = {}
         with suppress(PermissionDeniedError):
             for item in await self._store.items.items(group=dubbo.GROUP):
                 name = JavaName.parse(dubbo.GROUP, item.name)
-                if name is not None and await self._applications_of(name) == {application}:
-                    found.append(name)
+                if name is not None and len(applications := await self._applications_of(name)) == 1:
+                    found.setdefault(min(applications), []).append(name)
         return found
 
     async def _has_split(
@@ -383,8 +438,6 @@ class RuleSurvey:
 
         Consumers that the user may not read are left out.
         """
-        if self._consumers is not None:
-            return self._consumers
         found: dict[str, dict[str, str]] = {}
         with suppress(PermissionDeniedError):
             for key in (each.key for each in await self._registry.services("consumers:")):
@@ -401,35 +454,36 @@ class RuleSurvey:
                     provided = key.service.replace("consumers:", dubbo.PROVIDERS, 1)
                     for application in await self._providing(provided) if old else ():
                         found.setdefault(application, {}).update(old)
-        self._consumers = found
         return found
 
     async def _providing(self, service: str) -> set[str]:
         """Return the applications that have an instance in a service of providers."""
-        if service not in self._providers:
+
+        async def ask() -> set[str]:
             listed: Sequence[Instance] = ()
             if self._may_read(ServiceKey(self._registry.namespace, self._store.group, service)):
                 # A published item may have a name that no service can have.
                 with suppress(InvalidArgumentError, LimitExceededError, PermissionDeniedError):
                     listed = await self._registry.get(service, group=self._store.group)
-            self._providers[service] = {e.metadata.get("application", "") for e in listed} - {""}
-        return self._providers[service]
+            return {instance.metadata.get("application", "") for instance in listed} - {""}
+
+        return await self._once(("providers", service), ask)
 
     async def _applications_of(self, name: JavaName) -> set[str]:
         if not name.is_of_interface:
             return {name.subject}
         item, providers = dubbo.sources_of(name.subject)
-        if item not in self._mappings:
-            self._mappings[item] = set()
+
+        async def ask() -> set[str]:
             with suppress(NotFoundError, PermissionDeniedError):
                 mapping = await self._store.items.get(item, group=dubbo.MAPPING_GROUP)
-                self._mappings[item] = dubbo.mapped_applications(mapping.content or b"")
-        return self._mappings[item] or await self._providing(providers)
+                return dubbo.mapped_applications(mapping.content or b"")
+            return set()
+
+        return await self._once(("mapping", item), ask) or await self._providing(providers)
 
     async def _following(self, item: str, group: str) -> Sequence[Subscriber]:
-        if (item, group) not in self._followers:
-            self._followers[item, group] = await self._store.items.followers(item, group=group)
-        return _complete(self._followers[item, group]).subscribers
+        return _complete(await self.followers(item, group)).subscribers
 
     async def _readers(self, item: str) -> Sequence[Subscriber] | None:
         try:

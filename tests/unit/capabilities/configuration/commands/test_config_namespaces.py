@@ -109,7 +109,7 @@ def test_an_import_reports_what_it_did_not_do(
             await command("import", long, "--invalid-as-text")
         with pytest.raises(InvalidArgumentError, match="does not fit"):
             await command("import", zipped(tmp_path, {"G/a.txt": "b", "G/b.json": "[]"}))
-        assert "stopped after the 1 change" in capsys.readouterr().err
+        assert "stopped after 1 change" in capsys.readouterr().err
 
     with_commands(body)
 
