@@ -1,0 +1,87 @@
+"""Bounds on the work of the main paths, counted in a simulated node and its client together.
+
+If a change needs more, raise the bound on purpose. `python -m benchmarks.timings` measures time.
+"""
+
+import sys
+from collections import Counter
+from contextlib import contextmanager
+
+import pytest
+from support.config_commands import with_commands_and_client
+
+from ssgovern.capabilities.rules.commands.apply import apply
+from ssgovern.cli.doctor.command import doctor
+
+CONTENT = "".join(f"key-{number}: some value\n" for number in range(20))
+BOUNDS = {
+    "register": (1, 240),
+    "get": (1, 75),
+    "publish": (1, 720),
+    "config export": (1, 125),
+    "config import": (1, 720),
+    "rules apply, new": (8.1, 2_000),
+    "rules apply, unchanged": (7.1, 1_400),
+    "doctor": (7.1, 1_300),
+}
+"""The requests and the calls of our functions for each further service, at most."""
+
+
+def costs_with(services, folder):
+    """Return the requests and the calls of each step, with an item and a rule for each service."""
+    costs, names = {}, [f"s{number}" for number in range(services)]
+    for name in names:
+        rules = f"kind: call\nservice: {name}\nrules:\n- {{name: main, timeout: 2s}}\n"
+        (folder / f"{name}.yaml").write_text(rules)
+
+    @contextmanager
+    def counting(step):
+        counts = Counter()
+
+        def count(frame, event, _argument):
+            if event == "call" and frame.f_globals.get("__name__", "").startswith("ssgovern."):
+                counts[frame.f_code.co_qualname] += 1
+
+        sys.setprofile(count)
+        try:
+            yield
+        finally:
+            sys.setprofile(None)
+        costs[step] = counts["Channel.send_request"], counts.total()
+
+    async def body(command, registry):
+        with counting("register"):
+            for name in names:
+                await registry.register(name, host="10.0.0.1", port=80)
+        with counting("get"):
+            for name in names:
+                await registry.get(name)
+        with counting("publish"):
+            for name in names:
+                await registry.configuration.publish(f"{name}.yaml", CONTENT)
+        for step, *words in (
+            ("config export", "export", folder / "all.zip"),
+            ("config import", "import", folder / "all.zip", "-g", "other"),
+            ("rules apply, new", apply, folder),
+            ("rules apply, unchanged", apply, folder),
+            ("doctor", doctor),
+        ):
+            with counting(step):
+                code = await command(*words)
+            assert code == 0 or step == "doctor", "the simulated clock is a fault for the doctor"
+
+    with_commands_and_client(body)
+    return costs
+
+
+@pytest.fixture(scope="module")
+def costs(tmp_path_factory):
+    """The first run fills the caches."""
+    return {size: costs_with(size, tmp_path_factory.mktemp("rules")) for size in (1, 10, 100)}
+
+
+@pytest.mark.parametrize("step", BOUNDS)
+def test_the_cost_of_a_service_is_bounded_and_does_not_grow(step, costs):
+    for small, large, most in zip(costs[10][step], costs[100][step], BOUNDS[step], strict=True):
+        assert 0 < (large - small) / 90 <= most
+        assert large <= 11 * small
