@@ -10,8 +10,8 @@ import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from difflib import get_close_matches
 from typing import Any, NamedTuple, TypeVar
+lazy from difflib import get_close_matches
 
 from ssgovern.bilingual import Text
 from ssgovern.input_problems import InputProblem
