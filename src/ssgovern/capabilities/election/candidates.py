@@ -24,15 +24,17 @@ from ssgovern.sdk.election.limits import (
     ELECTION_WAIT_MS,
 )
 from ssgovern.sdk.rules.language.matching import labels_of
-from ssgovern.server.api.foreign.topic_cache import CachedServices, ServiceCopy, TopicCache
+from ssgovern.server.api.foreign.port_topics import CachedServices, PortTopics
 from ssgovern.server.api.http.watches import WaitingRequests
+from ssgovern.server.api.topics.cache import TopicCache
+from ssgovern.server.api.topics.copies import ServiceCopy
 from ssgovern.server.service.guards import forwarding
 from ssgovern.wire.codec import instance_from_wire, key_from_wire
 from ssgovern.wire.pb.election_pb2 import ElectionRequest, ElectionResponse
 
 
 class _SessionsCopy(ServiceCopy):
-    """A class of its own gets a client of its own, so it takes no room from the ports' copies."""
+    """Names the elections in the message of a full cache."""
 
     __slots__ = ()
     plural = "elections"
@@ -41,11 +43,11 @@ class _SessionsCopy(ServiceCopy):
 class Candidates:
     """The candidates that ask this node. Methods raise `SsGovernError`s."""
 
-    def __init__(self, node: ItemsNode) -> None:
+    def __init__(self, node: ItemsNode, cache: TopicCache) -> None:
         self._node = node
         self._cluster = node.cluster_client
         self._terms = Terms(node)
-        self.sessions = TopicCache(self._cluster, _SessionsCopy, node.runtime.wall_ms)
+        self._sessions = PortTopics(cache, _SessionsCopy, node.runtime.wall_ms)
         self.waiting = WaitingRequests()
         self._awaited: WeakKeyDictionary[CachedServices, None] = WeakKeyDictionary()
         self._queues: WeakValueDictionary[ServiceKey, asyncio.Lock] = WeakValueDictionary()
@@ -79,7 +81,7 @@ class Candidates:
                     raise InvalidArgumentError("this node does not know that step", field="step")
 
     async def _wait(self, election: ServiceKey, caller: str) -> bool:
-        topic, changed = await self.sessions.follow(election), asyncio.Event()
+        topic, changed = await self._sessions.follow(election), asyncio.Event()
         with self.waiting.one_more(changed, caller), suppress(TimeoutError):
             topic.observers[changed.set] = self._awaited[topic] = None
             try:
@@ -108,7 +110,7 @@ class Candidates:
         except TimeoutError:
             return ElectionResponse()
         try:
-            if _has_session(await self.sessions.follow(election), election):
+            if _has_session(await self._sessions.follow(election), election):
                 return ElectionResponse()
             if obstacle := await self._obstacle(request, HTTP_FORWARD_MS):
                 return ElectionResponse(obstacle=obstacle)

@@ -38,8 +38,8 @@ class ElectionService:
         if (context := self._context) is None:
             raise UnavailableError("this node is starting or stopping: ask another")
         if self._candidates is None:
-            self._candidates = Candidates(_Node(context.services, context.runtime, context.cluster))
-            context.start(self._candidates.sessions.run(), "sessions")
+            node = _Node(context.services, context.runtime, context.cluster)
+            self._candidates = Candidates(node, context.topics)
             context.start(self._candidates.notice_outages(), "outages")
         return self._candidates
 

@@ -13,8 +13,8 @@ import logging
 import threading
 from collections.abc import Iterable
 from concurrent.futures import Future, wait
-from difflib import get_close_matches
 from functools import partial
+lazy from difflib import get_close_matches
 
 from ssgovern.errors import PermissionDeniedError, SsGovernError
 from ssgovern.model import DEFAULT_GROUP, ServiceKey
