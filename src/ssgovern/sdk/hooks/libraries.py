@@ -11,6 +11,7 @@ MINIMUMS = {
     "grpc": ("grpcio", "1.84.0"),
     "httpx": ("httpx", "0.25.2"),
     "httpx2": ("httpx2", "2.0.0"),
+    "redis": ("redis", "5.0.0"),
     "requests": ("requests", "2.30.0"),
 }
 """For each module, its package and the oldest version with which the hooks work."""

@@ -33,3 +33,21 @@ REPORT_DOUBT_S = 900.0
 
 After that the report is dropped, but only if some collector is working.
 """
+STATEMENTS_MAX = 500
+"""The different statements that a process counts by name. Further ones count as `{other}`."""
+STATEMENT_IDLE_S = 3_600.0
+"""A statement that has not run for this long frees its place."""
+STATEMENT_EXAMPLE_S = 300.0
+"""A statement that is in use sends a span at least this often."""
+STATEMENT_READ_CHARS_MAX = 16 << 10
+"""Only this much of a statement is read."""
+STATEMENT_CHARS_MAX = 2_000
+"""A longer statement is recorded without its middle."""
+STATEMENT_CACHE_CHARS_MAX = 2 << 20
+"""Total characters of the statements whose values need not be removed again."""
+REQUEST_STATEMENTS_MAX = 100
+"""The ordinary statements of one request that have spans."""
+REQUEST_NOTABLE_STATEMENTS_MAX = 20
+"""The failed, slow and new statements of one request that have spans in addition."""
+REPORT_STATEMENT_SPANS_MAX = 512
+"""The most spans of statements that wait to be sent, and the most examples of statements."""

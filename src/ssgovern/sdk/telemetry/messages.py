@@ -23,6 +23,9 @@ from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _SERVER, _CLIENT, _CONSUMER = 2, 3, 5
 _TURNED_AWAY = 4
+_NAME_CHARS_MAX = 120
+EXAMPLE = "example"
+"""The reason for keeping a span that shows what a counted statement is."""
 
 
 class CallKind(NamedTuple):
@@ -56,6 +59,24 @@ class LoggedLine(NamedTuple):
     def chars(self) -> int:
         """The approximate memory that the line uses, in characters."""
         return 200 + len(self.body) + sum(map(len, self.attributes.values()))
+
+
+class StatementSpan(NamedTuple):
+    """The span of one call to a database. Ids are hex digits, and `started_s` is Unix time."""
+
+    trace_id: str
+    span_id: str
+    parent_id: str
+    service: str
+    database: str
+    route: str
+    text: str
+    lane: str
+    error_type: str
+    failed: bool
+    started_s: float
+    duration_s: float
+    kept: str
 
 
 class Measurement(NamedTuple):
@@ -138,6 +159,7 @@ def add_span(report: pb.TelemetryReport, span: CallSpan) -> None:
         "ssg.rule": span.rule,
         "ssg.attempts": str(span.attempts) if span.attempts > 1 else "",
         "ssg.kept": span.kept,
+        "ssg.statements": str(span.statements or ""),
         "transaction.id": span.transaction,
     }
     has_failed = not 0 < span.status < 500 or (bool(span.error) and not is_incoming)
@@ -151,6 +173,30 @@ def add_span(report: pb.TelemetryReport, span: CallSpan) -> None:
         duration_us=round(span.duration_s * 1e6),
         failed=span.is_marked or (has_failed and span.error not in ("switch", "limit")),
         peer=encodable(span.caller if is_incoming else span.callee),
+        route=encodable(span.route),
+        lane=span.lane,
+        attributes={key: encodable(value) for key, value in attributes.items() if value},
+    )
+
+
+def add_statement(report: pb.TelemetryReport, span: StatementSpan) -> None:
+    """Add the span of a call to a database."""
+    attributes = {
+        "db.system.name": span.database.partition("@")[0],
+        "db.query.text": span.text,
+        "error.type": span.error_type,
+        "ssg.kept": span.kept,
+    }
+    report.spans.add(
+        trace_id=bytes.fromhex(span.trace_id),
+        span_id=bytes.fromhex(span.span_id),
+        parent_id=bytes.fromhex(span.parent_id),
+        name=encodable(span.text if len(span.text) <= _NAME_CHARS_MAX else span.route),
+        kind=_CLIENT,
+        start_us=round(span.started_s * 1e6),
+        duration_us=round(span.duration_s * 1e6),
+        failed=span.failed,
+        peer=encodable(span.database),
         route=encodable(span.route),
         lane=span.lane,
         attributes={key: encodable(value) for key, value in attributes.items() if value},

@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 from ssgovern.sdk.calls.records.counts import MARKING_PREFIX, CallSpan
 from ssgovern.sdk.telemetry import limits, messages
-from ssgovern.sdk.telemetry.messages import CallKind, LoggedLine, Measurement
+from ssgovern.sdk.telemetry.messages import CallKind, LoggedLine, Measurement, StatementSpan
 from ssgovern.wire.pb import telemetry_pb2 as pb
 
 _CELLS_PER_REPORT = 20_000
@@ -62,6 +62,8 @@ class ReportOutbox:
         # traces.
         self._sampled: deque[CallSpan] = deque()
         self._notable: deque[CallSpan] = deque()
+        self._examples: deque[StatementSpan] = deque()
+        self._statements: deque[StatementSpan] = deque()
         self._lines: deque[LoggedLine] = deque()
         self._line_chars = 0
         self._readings: deque[tuple[int, Measurement]] = deque()
@@ -80,14 +82,16 @@ class ReportOutbox:
     def has_unsent(self) -> bool:
         """Whether it holds items that have never been sent."""
         held = self._intervals, self._sampled, self._notable, self._lines, self._readings
-        return any(held) or bool(self._rules or self._losses)
+        return any(held) or bool(self._examples or self._statements or self._rules or self._losses)
 
     @property
     def is_filling(self) -> bool:
         """Whether a queue of spans or logs is over half full, so a report should be sent early."""
         spans = max(len(self._sampled), len(self._notable))
+        statements = max(len(self._examples), len(self._statements))
         return (
             2 * spans > limits.REPORT_SPANS_MAX
+            or 2 * statements > limits.REPORT_STATEMENT_SPANS_MAX
             or 2 * self._line_chars > limits.REPORT_LOG_CHARS_MAX
         )
 
@@ -117,6 +121,14 @@ class ReportOutbox:
         spans = self._sampled if span.kept == "sampled" else self._notable
         spans.append(span)
         if len(spans) > limits.REPORT_SPANS_MAX:
+            spans.popleft()
+            self.lose("spans", 1)
+
+    def add_statement(self, span: StatementSpan) -> None:
+        """Add the span of a call to a database. Other such spans cannot displace examples."""
+        spans = self._examples if span.kept == messages.EXAMPLE else self._statements
+        spans.append(span)
+        if len(spans) > limits.REPORT_STATEMENT_SPANS_MAX:
             spans.popleft()
             self.lose("spans", 1)
 
@@ -207,6 +219,9 @@ class ReportOutbox:
         for spans in (self._sampled, self._notable):
             while spans:
                 messages.add_span(report, spans.popleft())
+        for statements in (self._examples, self._statements):
+            while statements:
+                messages.add_statement(report, statements.popleft())
         while self._lines:
             messages.add_line(report, self._lines.popleft())
         self._line_chars = 0

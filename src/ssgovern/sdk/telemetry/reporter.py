@@ -21,6 +21,7 @@ from ssgovern.runtime.threads import NativeThread, wait_for
 from ssgovern.sdk.calls.subscriptions.link import RegistryLink
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.client.registry import Registry
+from ssgovern.sdk.hooks.databases import hook_imported_libraries
 from ssgovern.sdk.telemetry.logs import LogFilter, LogTap
 from ssgovern.sdk.telemetry.process import ProcessSampler
 from ssgovern.sdk.telemetry.settings import (
@@ -30,6 +31,7 @@ from ssgovern.sdk.telemetry.settings import (
     read_settings,
 )
 from ssgovern.sdk.telemetry.source import ReportedGovernor, ReportSource
+from ssgovern.sdk.telemetry.statements import STATEMENTS
 
 _logger = logging.getLogger("ssgovern.reporter")
 
@@ -186,6 +188,15 @@ class ProcessReporter:
         named = [each.settings for each in sources if each.service and each.settings.enabled]
         self.sampler.switch(on=any(each.samples for each in named))
         self.tap.configure(*((named[0].log_level, named[0].log_share) if named else (LOGS_OFF, 1)))
+        recorders = {
+            source.service: source.statements
+            for source in sources
+            if source.service and source.settings.enabled and source.settings.statements
+        }
+        if recorders:
+            hook_imported_libraries()
+            recorders[""] = next(iter(recorders.values()))
+        STATEMENTS.recorders = recorders
 
     def _gather_lines(self, sources: list[ReportSource]) -> None:
         lines, dropped = self.tap.inbox.take()
@@ -244,6 +255,7 @@ def configure_reporting(
     log_level: int | str | None = None,
     log_share: float | None = None,
     samples: bool | None = None,
+    statements: bool | None = None,
     log_filter: LogFilter | None = None,
 ) -> None:
     """Change this process's report settings. Arguments that are left out stay as they are.
@@ -260,6 +272,7 @@ def configure_reporting(
         "log_level": log_level,
         "log_share": log_share,
         "samples": samples,
+        "statements": statements,
     }
     arguments.function("log_filter", log_filter)
     _reporter.choose(dict(read_settings({k: v for k, v in given.items() if v is not None})))
@@ -286,6 +299,7 @@ def _restart_in_child() -> None:
     for source in _reporter.sources:
         source.detach()
     _reporter.sampler.switch(on=False)
+    STATEMENTS.recorders = {}
     _reporter.tap.restart_in_child()
     _reporter = ProcessReporter(_reporter.tap, _reporter.chosen)
 

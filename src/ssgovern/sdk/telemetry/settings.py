@@ -52,6 +52,7 @@ class ReportSettings:
     log_level: int = logging.WARNING
     log_share: float = 1.0
     samples: bool = True
+    statements: bool = True
 
     def changed(self, changes: SettingChanges) -> ReportSettings:
         """Return these settings with some replaced."""
@@ -133,4 +134,5 @@ _READERS: dict[str, tuple[Callable[[str], object], str]] = {
     "log_level": (_level, "debug, info, warning, error, critical or off"),
     "log_share": (_share, _SHARE),
     "samples": (_SWITCHES.__getitem__, "on or off"),
+    "statements": (_SWITCHES.__getitem__, "on or off"),
 }

@@ -44,6 +44,7 @@ from ssgovern.sdk.telemetry.messages import (
 from ssgovern.sdk.telemetry.outbox import ReportOutbox
 from ssgovern.sdk.telemetry.rule_samples import RuleSampler
 from ssgovern.sdk.telemetry.settings import ReportSettings
+from ssgovern.sdk.telemetry.statements import StatementRecorder
 from ssgovern.wire.pb.telemetry_pb2 import ReportedRule
 
 FIRST_TRACES = 5
@@ -83,6 +84,7 @@ class ReportSource:
         self.finder = CollectorFinder()
         self.claim = MachineClaim()
         self.settings = ReportSettings()
+        self.statements = StatementRecorder(governor.counts)
         self.link = link
         self.has_had_calls = self.has_had_lines = False
         self._courier = ReportSender(self.finder)
@@ -137,6 +139,7 @@ class ReportSource:
             self._feed = feed = SettingsFeed(identity.name, identity.labels)
             self.link.soon(self._follow, "report settings", feed)
         self.settings = own.changed(feed.changes) if own.enabled and feed and feed.changes else own
+        self.statements.service = identity.name
         self.governor.counts.span_sink = self._on_span if self.settings.enabled else None
         self._set_share()
 
@@ -166,6 +169,11 @@ class ReportSource:
             if service := self._owner_of(span):
                 self._outbox(service).add_span(span)
         self.lose("spans", dropped)
+        for inbox in (self.statements.examples, self.statements.spans):
+            statements, dropped = inbox.take()
+            for statement in statements:
+                self._outbox(statement.service).add_statement(statement)
+            self.lose("spans", dropped)
         if self.settings.enabled and self.settings.samples:
             for service, load in self.governor.loads().items():
                 self._rule_samplers.setdefault(service, RuleSampler()).note_load(load)
@@ -198,6 +206,7 @@ class ReportSource:
         time_ms = round((wall_s - min(period_s, self.settings.interval) / 2.0) * 1000.0)
         drained, attempts = self.governor.counts.drain(), self.governor.counts.drain_attempts()
         decided = self.governor.counts.drain_rules()
+        self.statements.forget_unused(now_s)
         self.has_had_calls |= bool(drained)
         if not self._has_traced:
             self._traces_due = max(1, self._traces_due)

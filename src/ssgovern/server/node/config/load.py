@@ -49,7 +49,7 @@ _CLIENT_VARIABLES = frozenset(
         *("REPORT_LOG_LEVEL", "REPORT_LOG_SHARE", "RUN_PIPE", "MIGRATE_CREDENTIALS"),
         *("ENVOY", "STATE_DIR", "OFFLINE", "SERVICES", "CONSOLE", "RUN_SERVICE", "RUN_PORT"),
         *("RUN_LABELS", "PROBE_FILE", "MIGRATE_TOKEN_KEY", "DATABASE_URL", "GRACE_PERIOD"),
-        "EDGE",
+        *("EDGE", "REPORT_STATEMENTS"),
     )
 )
 """Environment variables that are meant for the command line or the SDK, not for a node.
