@@ -12,6 +12,7 @@ from ssgovern.collector.histograms import grouped
 from ssgovern.collector.metric_figures import metric_fields
 from ssgovern.collector.notable import NotableQuery
 from ssgovern.collector.partials import PartialAnswer
+from ssgovern.collector.statement_answers import statement_fields
 from ssgovern.collector.store import rule_reads
 from ssgovern.collector.store.count_reads import SampleTally
 from ssgovern.collector.totals import BOUNDS_S
@@ -69,8 +70,12 @@ def merged[A: answers.TelemetryAnswer](
         unlisted_us = [each.time_us for each in logs[query.limit :]]
         unlisted_us += [partial.logs[-1].time_us for partial in partials if partial.more]
         fields = {"logs": logs[: query.limit], **_continuation(unlisted_us)}
-    elif isinstance(query, queries.StatementsQuery | queries.CallTreeQuery):
-        fields = span_answers.fields_of(query, (e for partial in partials for e in partial.hits))
+    elif isinstance(query, queries.StatementsQuery):
+        fields = statement_fields(
+            query, [row for partial in partials for row in partial.statements]
+        )
+    elif isinstance(query, queries.CallTreeQuery):
+        fields = span_answers.tree_fields(query, (e for partial in partials for e in partial.hits))
     elif isinstance(query, queries.SpanNamesQuery):
         fields = {"names": sorted({name for partial in partials for name in partial.names if name})}
     elif isinstance(query, NotableQuery):

@@ -17,6 +17,7 @@ from ssgovern.capabilities.telemetry.answers import (
     LogLine,
     MissingCollector,
     SignCount,
+    SlowStatement,
     SpanSummary,
     TelemetryLoss,
     TraceSpan,
@@ -27,6 +28,7 @@ from ssgovern.collector import span_reads
 from ssgovern.collector.ingest.fields import LOG_ATTRIBUTES, LOG_BODY, SPAN_ENCODED, SPAN_FAILED
 from ssgovern.collector.log_answers import around
 from ssgovern.collector.notable import NotableQuery
+from ssgovern.collector.statement_reads import statements_of
 from ssgovern.collector.store import records
 from ssgovern.collector.store.count_reads import (
     CallTally,
@@ -77,6 +79,7 @@ class PartialAnswer(BaseModel):
     started_ms: int = 0
     rules: list[RuleCounts] = []
     hits: list[SpanSummary] = []
+    statements: list[SlowStatement] = []
     spans: list[TraceSpan] = []
     resources: dict[str, dict[str, str]] = {}
     logs: list[LogLine] = []
@@ -168,7 +171,7 @@ def _read(
         case queries.TraceQuery():
             _add_trace(partial, store, scope, query.trace_id)
         case queries.StatementsQuery():
-            partial.hits = span_reads.slowest_calls(store, scope, query)
+            partial.statements = statements_of(counts, store, scope, query)
         case queries.ChosenTracesQuery():
             partial.hits = span_reads.spans_of_requests(store, scope, query)
             partial.more = len(partial.hits) == span_reads.TREE_SPANS_MAX

@@ -1,4 +1,4 @@
-"""Adds up the spans of all collectors into a call tree, or a list of slow statements. Pure.
+"""Adds up the spans of all collectors into a call tree. Pure.
 
 A *hop* is a call to another service, a database or a queue. The caller's span and the callee's span
 of one call are one hop, and internal spans count towards the hop that contains them.
@@ -12,47 +12,15 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.telemetry import answers, queries
 from ssgovern.capabilities.telemetry.answers import SpanSummary
-from ssgovern.capabilities.telemetry.peers import WAITING
+from ssgovern.capabilities.telemetry.peers import WAITING, is_statement
 from ssgovern.capabilities.telemetry.span_trees import parents_of
 from ssgovern.collector.histograms import grouped
-from ssgovern.collector.span_reads import SLOWEST_CALLS
 
 _HOPS_MAX, _DEPTH_MAX = 300, 30
 
 
 def _distinct(spans: Iterable[SpanSummary]) -> list[SpanSummary]:
     return list({(each.trace_id, each.span_id, each.kind): each for each in spans}.values())
-
-
-def fields_of(
-    query: queries.StatementsQuery | queries.CallTreeQuery, hits: Iterable[SpanSummary]
-) -> dict[str, Any]:
-    """Return the fields of a query's answer."""
-    if isinstance(query, queries.StatementsQuery):
-        return _statement_fields(query, hits)
-    return _tree_fields(query, hits)
-
-
-def _statement_fields(
-    query: queries.StatementsQuery, hits: Iterable[SpanSummary]
-) -> dict[str, Any]:
-    """Return the fields of a `StatementList`, from spans that are named after their statements."""
-    slowest = sorted(_distinct(hits), key=lambda each: -each.duration_us)[:SLOWEST_CALLS]
-    found = [
-        answers.SlowStatement(
-            statement=statement,
-            callers=sorted({each.service for each in some}),
-            calls=len(some),
-            errors=sum(each.failed for each in some),
-            mean_ms=round(sum(each.duration_us for each in some) / len(some)) / 1000,
-            max_ms=some[0].duration_us / 1000,
-            trace_id=some[0].trace_id,
-            span_id=some[0].span_id,
-        )
-        for statement, some in grouped(slowest, lambda each: each.name).items()
-    ]
-    more = len(found) > query.top
-    return {"statements": found[: query.top], "examined": len(slowest), "more": more}
 
 
 def chosen_requests(
@@ -146,7 +114,8 @@ class _Trace:
 
 def _route_of(span: SpanSummary) -> str:
     # A span's name usually holds the method too; without the route, it may hold a raw path.
-    return span.name if span.route in span.name else span.route
+    is_named = span.route in span.name or is_statement(span.peer, span.route)
+    return span.name if is_named else span.route
 
 
 def _covered_us(spans: Iterable[SpanSummary]) -> int:
@@ -158,7 +127,7 @@ def _covered_us(spans: Iterable[SpanSummary]) -> int:
     return covered_us
 
 
-def _tree_fields(query: queries.CallTreeQuery, hits: Iterable[SpanSummary]) -> dict[str, Any]:
+def tree_fields(query: queries.CallTreeQuery, hits: Iterable[SpanSummary]) -> dict[str, Any]:
     """Return the fields of a `CallTree`."""
     chosen = set(query.requests.split(",")) if isinstance(query, queries.ChosenTracesQuery) else ()
     root, is_cut = _Hop(), False

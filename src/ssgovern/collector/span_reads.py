@@ -1,14 +1,13 @@
-"""Chooses the spans that one collector contributes to a trace, a call tree or slow statements."""
+"""Chooses the spans that one collector contributes to a trace or a call tree."""
 
 from __future__ import annotations
 
-import re
 from typing import Final
 
 from ssgovern.capabilities.telemetry import limits, queries
 from ssgovern.capabilities.telemetry.answers import SpanSummary
 from ssgovern.capabilities.telemetry.peers import WAITING
-from ssgovern.collector.ingest.conventions import CLIENT, CONSUMER, SERVER
+from ssgovern.collector.ingest.conventions import CONSUMER, SERVER
 from ssgovern.collector.ingest.fields import TIME_US
 from ssgovern.collector.store.database import QueryScope
 from ssgovern.collector.store.records import (
@@ -19,8 +18,6 @@ from ssgovern.collector.store.records import (
     whole_span,
 )
 
-SLOWEST_CALLS = 1_000
-"""How many calls to a database are read for its slow statements."""
 TREE_SPANS_MAX = 20_000
 _REQUESTS_READ = 2_000
 _ARRIVAL_MS = 15_000
@@ -30,9 +27,6 @@ _GENERATIONS_MAX = 10
 _SPAN: Final = 3
 _PARENT: Final = 4
 _KIND: Final = 7
-_STATEMENT_CHARS_MAX = 2_000
-_LITERAL = re.compile(r"'(?:[^'\\]|\\.|'')*+(?:'|$)|(?<![\w$])[0-9][\w.]*+")
-_LIST = re.compile(r"\?(?: ?, ?\?)++")
 
 
 def trace_spans(
@@ -56,26 +50,6 @@ def trace_spans(
         chosen = chosen + last
     chosen = chosen + store.choose_spans(scope, choice, most // 4) + earliest
     return list({(each.row[_SPAN], each.row[_KIND]): each for each in chosen}.values())[:most], True
-
-
-def slowest_calls(
-    store: RecordStore, scope: QueryScope, query: queries.StatementsQuery
-) -> list[SpanSummary]:
-    """Return the slowest calls to a database, each named after its statement."""
-    choice = SpanChoice(service=query.caller, peer=query.service, kinds=[CLIENT])
-    found = []
-    for each in store.choose_spans(scope, choice, SLOWEST_CALLS):
-        span = whole_span(each)
-        text = span.attributes.get("db.query.text") or span.attributes.get("db.statement")
-        if text or query.service:
-            shape = shape_of(text) if text else span.name
-            found.append(summary_of(each).model_copy(update={"name": shape}))
-    return found
-
-
-def shape_of(statement: str) -> str:
-    """Replace the literals of a statement, so that its calls can be grouped."""
-    return _LIST.sub("?", _LITERAL.sub("?", " ".join(statement.split())))[:_STATEMENT_CHARS_MAX]
 
 
 def sampled_requests(

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 from ssgovern.capabilities.telemetry.answers import CallView
+from ssgovern.capabilities.telemetry.peers import is_database_address
 from ssgovern.capabilities.telemetry.queries import CallsQuery, EdgeQuery, VersionsQuery
 from ssgovern.collector.histograms import (
     CALLEES_FIRST,
@@ -48,6 +49,7 @@ def summed_views(tallies: Sequence[CallTally]) -> dict[str, tuple[int, int]]:
     return {
         name: (view_of(callees[name], failed=False), view_of(callees[name], failed=True))
         for name in ordered[_STEPWISE_CALLEES_MAX:]
+        if not _has_callers_of_both_kinds(name, callees[name])
     }
 
 
@@ -64,10 +66,23 @@ def counted_once(
         if callee in summed:
             # A collector of the previous release may not have added these up.
             yield from (each for each in some if each.view == summed[callee][bool(each.errors)])
-        elif callee == SUMMED or len({each.view for each in some}) == 1:
+        elif (
+            callee == SUMMED
+            or len({each.view for each in some}) == 1
+            or _has_callers_of_both_kinds(callee, some)
+        ):
             yield from some
         else:
             yield from _of_one_callee(some, step_s, query, order, is_by_version=is_by_version)
+
+
+def _has_callers_of_both_kinds(callee: str, tallies: Sequence[CallTally]) -> bool:
+    """Whether some of a database's callers count their calls, and others send spans.
+
+    No process does both, so these views add up.
+    """
+    views = {tally.view for tally in tallies}
+    return views == {CallView.CALLER, CallView.CALLER_SPANS} and is_database_address(callee)
 
 
 def _of_one_callee(

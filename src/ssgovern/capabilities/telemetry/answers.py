@@ -375,23 +375,28 @@ class LogSummary(TelemetryAnswer):
 
 
 class SlowStatement(TelemetryBody):
-    """A statement's calls among the slowest ones; faster calls are not counted."""
+    """The calls of one statement."""
 
-    statement: str = Field(description="with `?` for literals; the span's name if it has none")
+    statement: str = Field(description="with `?` for values; its route or name if that is unknown")
+    database: str = ""
+    route: str = Field(
+        default="",
+        description="under which all its calls are counted; empty if only some spans are added up",
+    )
     callers: list[str]
     calls: int
     errors: int
     mean_ms: float
     max_ms: float
-    trace_id: str = Field(description="of the slowest call")
-    span_id: str
+    trace_id: str = Field(default="", description="of its slowest stored call; empty if none is")
+    span_id: str = ""
 
 
 class StatementList(TelemetryAnswer):
-    """Statements, the slowest first."""
+    """Statements, in the query's order."""
 
     statements: list[SlowStatement]
-    examined: int = Field(description="how many of the slowest calls were read")
+    examined: int = Field(description="how many spans were added up for statements without `route`")
 
 
 class CallHop(TelemetryBody):

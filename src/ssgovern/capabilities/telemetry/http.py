@@ -127,7 +127,7 @@ OPERATIONS = (
     ),
     _operation("getTrace", queries.TraceRange, "A trace with its logs", "traces/{trace}"),
     _operation("getCallTree", queries.CallTreeQuery, "The calls that a route's requests cause"),
-    _operation("listSlowStatements", queries.StatementsQuery, "A database's slowest statements"),
+    _operation("listSlowStatements", queries.StatementsQuery, "Slow or frequent statements"),
     _operation("listLogs", queries.LogsQuery, f"Log lines, newest first{_ALL}"),
     _operation(
         "getLogSummary",

@@ -297,16 +297,17 @@ class TracesQuery(RecordsQuery[answers.TraceList]):
 
 
 class StatementsQuery(TelemetryQuery[answers.StatementList]):
-    """The statements among the slowest calls to a database."""
+    """The slowest or most frequent statements of a database or a service."""
 
     kind = "statements"
     action = "telemetry-read"
     answer = answers.StatementList
 
-    service: Name = Field(
-        default="", description="the database; empty: any among the slowest calls of all kinds"
-    )
+    service: Name = Field(default="", description="the database; empty: all")
     caller: Name = Field(default="", description="empty: all")
+    order: Literal["slowest", "frequent"] = Field(
+        default="slowest", description="by the slowest call, or by the number of calls"
+    )
     top: int = Field(default=20, ge=1, le=200, description="maximum number of results")
 
 

@@ -13,6 +13,7 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span, Status
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import MARKING, CallView
+from ssgovern.capabilities.telemetry.peers import is_database_address
 from ssgovern.collector.ingest.abandoned import settled
 from ssgovern.collector.ingest.addresses import AddressBook
 from ssgovern.collector.ingest.attributes import attributes_of, cut_span
@@ -135,8 +136,12 @@ def _add_counts(
             batch.add_attempts(name, emitter.served_as, histogram)
             if kind.method == counts.TASK_METHOD:
                 batch.add_own_signs(emitter, "jobs", name.view, histogram)
-        elif kind.part == "calls" and name.status_class in UNMARKED_FAILURES:
-            # An older version of this caller would not have seen a mark.
+        elif (
+            kind.part == "calls"
+            and name.status_class in UNMARKED_FAILURES
+            and not is_database_address(kind.peer)
+        ):
+            # An older version of this caller would not have seen a mark, or a failed statement.
             batch.add_own_signs(emitter, "dependencies", name.view, histogram)
         batch.add_calls(name, histogram)
     for sign in _STANDING:
@@ -222,6 +227,8 @@ def _add_span(
     name, kind = short(span.name), span.kind if span.kind <= CONSUMER else 0
     peer, route, lane = service_name(span.peer), short(span.route), short(span.lane)
     named = {"service.peer.name": peer, "http.route": route, "ssg.lane": lane}
+    if "db.query.text" in span.attributes:
+        named["db.query.summary"] = named.pop("http.route")
     encoded = Span(
         trace_id=span.trace_id,
         span_id=span.span_id,

@@ -6,6 +6,7 @@ from typing import Any, NamedTuple
 
 from ssgovern.capabilities.telemetry import queries
 from ssgovern.capabilities.telemetry.answers import SignCount, TelemetryLoss
+from ssgovern.capabilities.telemetry.peers import DATABASES
 from ssgovern.collector.ingest.batch import CELL_MIN, FAILED_CLASSES, OTHER, UNMARKED_FAILURES
 from ssgovern.collector.store.counts import FIRST_CALL, NAME_USED_S, marks_of
 from ssgovern.collector.store.database import (
@@ -256,6 +257,30 @@ def read_routes(
             select callee, version, name, status_class, source, proxied, step, list(coarse), list(n)
             from cells group by all"""
         return [RouteTally(*row) for row in fetch(reader, sql, names.values)]
+
+
+def read_statements(
+    database: Database, scope: QueryScope, query: queries.StatementsQuery
+) -> list[CallTally]:
+    """Return the calls to databases that their callers have counted, grouped by route."""
+    with database.reading() as reader:
+        _, rows, names = row_source(reader, "calls", scope, 0)
+        names.equal(callee=query.service, caller=query.caller)
+        names.add("view = 1 and contains(callee, '@')")
+        names.add("list_contains(?, split_part(callee, '@', 1))", sorted(DATABASES))
+        # Whoever may read a database's figures must not thereby read its callers' statements.
+        names.within(scope, "caller")
+        sql = f"""
+            with named as materialized (
+                select id, caller, callee, route, status_class in {FAILED_CLASSES} as failed
+                from call_names where {names}),
+            cells as (
+                select id, cell, sum(n)::bigint as n
+                from ({rows}) semi join named using (id) group by all)
+            select caller, callee, route, '', 1, 0, if(any_value(failed), sum(n), 0)::bigint,
+                list(cell), list(n)
+            from cells join named using (id) group by id, caller, callee, route"""
+        return [CallTally(*row) for row in fetch(reader, sql, names.values)]
 
 
 def read_signs(

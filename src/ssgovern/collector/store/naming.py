@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallView
+from ssgovern.capabilities.telemetry.peers import is_statement
 from ssgovern.capabilities.telemetry.quotas import SharedRoom
 from ssgovern.collector.ingest.batch import (
     OTHER,
@@ -120,7 +121,9 @@ class NameNumbers:
 
     def _add_call(self, name: CallName) -> int:
         used = self._calls.room.used_by(name.namespace, own_service(name))
-        if used >= limits.TELEMETRY_SERVICE_NAMES_MAX:
+        # Statements leave half of the names to the service's own routes.
+        share = 2 if is_statement(name.callee, name.route) else 1
+        if used >= limits.TELEMETRY_SERVICE_NAMES_MAX // share:
             name = name._replace(route=OTHER, method="")
         if used >= 2 * limits.TELEMETRY_SERVICE_NAMES_MAX and not self._calls.get(name):
             is_callers = CallView(name.view).is_callers

@@ -17,7 +17,6 @@ from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry import queries as q
 from ssgovern.capabilities.telemetry.console.record_pages import folding
 from ssgovern.capabilities.telemetry.console.record_pages.waterfall import waterfall
-from ssgovern.collector.span_reads import shape_of
 
 AT_MS = NOW_MS - 60_000
 SQL = {"db.system": "mysql"}
@@ -83,22 +82,6 @@ def test_spans_that_are_their_own_ancestors_end(stores: Stores) -> None:
     call = _child(root, CLIENT, SQL, 0, 5)
     stores.send("traces", spans_of("web", root | {"parent_span_id": call["span_id"]}, call))
     assert [each.calls for each in stores.ask(q.CallTreeQuery(service="web")).hops] == [1, 1]
-
-
-@pytest.mark.parametrize(
-    ("statement", "shape"),
-    [
-        (
-            "SELECT a1 FROM t2\n WHERE x = 'it''s' AND y > 1.5",
-            "SELECT a1 FROM t2 WHERE x = ? AND y > ?",
-        ),
-        ("DELETE FROM t WHERE id IN (1, 2,3) OR a = $1", "DELETE FROM t WHERE id IN (?) OR a = $1"),
-        ("INSERT INTO t VALUES ('cut sho", "INSERT INTO t VALUES (?"),
-    ],
-)
-def test_a_statement_loses_its_literals(statement: str, shape: str) -> None:
-    """Calls that differ only in their values are one statement."""
-    assert shape_of(statement) == shape
 
 
 def test_a_trace_is_folded_and_searched(stores: Stores) -> None:

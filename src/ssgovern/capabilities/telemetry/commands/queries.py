@@ -411,24 +411,30 @@ async def call_tree(target: Target, /, **given: object) -> None:
 
 
 @click.command()
-@click.argument("service", metavar="DATABASE")
+@click.argument("service", metavar="[DATABASE]", required=False)
 @click.option("--caller", metavar="SERVICE", help="Only this service's statements.")
+@click.option("--frequent", "order", flag_value="frequent", help="Sort by the number of calls.")
 @click.option("--top", type=int, help="Number of statements.  [default: 20]")
 @since_option
 @until_option
 @client_command
 async def statements(target: Target, /, **given: object) -> None:
-    """Show the statements among the slowest calls to a DATABASE, as `topology` names it."""
+    """Show the slowest statements of all databases, or of a DATABASE as `topology` names it."""
 
     def show(answer: Document) -> None:
         rows = [
             [
-                *(_duration(each[name] * 1000) for name in ("max_ms", "mean_ms")),
-                *(str(each["calls"]), each["trace_id"], each["statement"]),
+                *(_duration(row[name] * 1000) for name in ("max_ms", "mean_ms")),
+                *(str(row["calls"]), row["trace_id"] or "-"),
+                *(() if given["service"] else (row.get("database", ""),)),
+                row["statement"],
             ]
-            for each in answer["statements"]
+            for row in answer["statements"]
         ]
-        _table(("SLOWEST", "MEAN", "CALLS", "TRACE", "STATEMENT"), rows)
+        database = () if given["service"] else ("DATABASE",)
+        _table(("SLOWEST", "MEAN", "CALLS", "TRACE", *database, "STATEMENT"), rows)
+        if sampled := sum(not row.get("route") for row in answer["statements"]):
+            click.echo(f"statements whose figures cover only some spans: {sampled}", err=True)
 
     await _show(target, "statements", given, show)
 

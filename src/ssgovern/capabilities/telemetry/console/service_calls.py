@@ -51,6 +51,7 @@ SECTIONS = (
 )
 SPLITS = ("", "route", "version", "instance", "lane", "status")
 _NEIGHBOURS_MAX = 200
+_TOP = 10
 _QUIET_MS = 60_000
 """If a service has had no calls for this long, its page shows a notice."""
 
@@ -86,6 +87,8 @@ async def fill(visit: PageVisit) -> None:
     blind = [] if near.more else sorted((await subscriptions_of(visit, near))[0].unmeasured(near))
     sides = ([pair[side] for pair in blind if pair[1 - side] == key.service] for side in (0, 1))
     visit.show("unmeasured", "unmeasured", *sides)
+    if any(kind_of_peer(edge.callee) == "database" for edge in callees):
+        await _show_statements(visit, StatementsQuery(**scope, caller=key.service, top=_TOP))
     if not whole.series:
         visit.show("cards", "not_called", bool(near.edges), (await visit.collectors()).otlp_address)
         return
@@ -106,9 +109,7 @@ async def fill(visit: PageVisit) -> None:
     what = key, kind, is_open, is_failing or is_open, bool(kinds)
     visit.show("advice", "advice", total, bounds, waits_for, worst, quiet_ms, rules, *what)
     if kind == "database":
-        # A visitor who may not read traces still sees the figures.
-        with suppress(PermissionDeniedError):
-            visit.show("statements", "statements", await visit.ask(StatementsQuery(**calls)))
+        await _show_statements(visit, StatementsQuery(**calls, top=_TOP))
     visit.show("cards", "totals", total, bounds)
 
     # Calls are not counted by instance and route, or by instance and caller.
@@ -139,6 +140,14 @@ async def fill(visit: PageVisit) -> None:
     routes = await visit.ask(BreakdownQuery(**calls, by="route", top=size))
     offered = kinds if kind == "service" else []
     visit.show("routes", "routes", key.service, routes.groups, routes.more, kind, rules, offered)
+
+
+async def _show_statements(visit: PageVisit, query: StatementsQuery) -> None:
+    # A visitor who may not read traces still sees the figures.
+    with suppress(PermissionDeniedError):
+        slowest = await visit.ask(query)
+        frequent = await visit.ask(query.model_copy(update={"order": "frequent"}))
+        visit.show("statements", "statements", slowest, frequent, bool(query.service))
 
 
 def may_publish(visit: PageVisit, key: ServiceKey, kind: str) -> bool:

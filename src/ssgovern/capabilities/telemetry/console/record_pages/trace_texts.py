@@ -37,14 +37,17 @@ _TEXTS = {
     "kind_database": Text("database", "数据库"),
     "kind_queue": Text("queue", "消息队列"),
     "statements": Text("Slow statements", "慢语句"),
+    "frequent_statements": Text("Frequent statements", "高频语句"),
+    "database": Text("Database", "数据库"),
     "statements_text": Text(
-        "Among the slowest sampled calls ({n}).", "取自采样到的最慢调用（{n} 次）。"
+        "Rows with ≥ cover only the slowest or latest sampled calls.",
+        "带 ≥ 的行只统计采样到的最慢或最近的调用。",
     ),
     "slowest_call": Text("Slowest", "最慢"),
     "statement_calls": Text("Calls", "次数"),
     "advice_database_failing": Text(
-        "Statements fail. Their traces show the database's message.",
-        "语句执行失败。链路中有数据库返回的错误信息。",
+        "Statements fail. Their traces show the error.",
+        "语句执行失败。链路中有具体的错误。",
     ),
     "advice_database_slow": Text(
         "Statements are slow. Check their plans, indexes and locks.",
