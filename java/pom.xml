@@ -211,6 +211,28 @@
       <version>4.12.0</version>
       <scope>provided</scope>
     </dependency>
+    <dependency>
+      <groupId>com.alibaba</groupId>
+      <artifactId>druid</artifactId>
+      <version>1.2.28</version>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>io.lettuce</groupId>
+      <artifactId>lettuce-core</artifactId>
+      <scope>provided</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework.data</groupId>
+      <artifactId>spring-data-redis</artifactId>
+      <scope>provided</scope>
+      <exclusions>
+        <exclusion>
+          <groupId>*</groupId>
+          <artifactId>*</artifactId>
+        </exclusion>
+      </exclusions>
+    </dependency>
     <!-- Without it, javac warns about the annotations on Spring's own classes. -->
     <dependency>
       <groupId>com.google.code.findbugs</groupId>
@@ -242,6 +264,21 @@
     <dependency>
       <groupId>org.springframework</groupId>
       <artifactId>spring-test</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>org.springframework</groupId>
+      <artifactId>spring-jdbc</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>com.zaxxer</groupId>
+      <artifactId>HikariCP</artifactId>
+      <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>com.h2database</groupId>
+      <artifactId>h2</artifactId>
       <scope>test</scope>
     </dependency>
     <dependency>
@@ -322,6 +359,8 @@
             <exclude>org.springframework.boot:spring-boot-actuator</exclude>
             <exclude>org.springframework.boot:spring-boot-actuator-autoconfigure</exclude>
             <exclude>org.apache.dubbo:dubbo</exclude>
+            <exclude>io.lettuce:lettuce-core</exclude>
+            <exclude>org.springframework.data:spring-data-redis</exclude>
             <exclude>org.apache.rocketmq:rocketmq-spring-boot</exclude>
             <exclude>io.micrometer:micrometer-tracing</exclude>
           </classpathDependencyExcludes>

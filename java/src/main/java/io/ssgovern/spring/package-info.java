@@ -11,7 +11,8 @@
  *   <li>The core, without Spring: json, runtime, rules, limits, breakers, records, calls.
  *   <li>Support: internals, settings, threads.
  *   <li>Spring Cloud's services: nodes, balancer, tracing, registry.
- *   <li>Hooks: clients, servers, gateways, dubbo, methods, messages, sentinel, reporting, config.
+ *   <li>Hooks: clients, servers, gateways, dubbo, methods, messages, sentinel, databases,
+ *       reporting, config.
  *   <li>The application's view: actuator, startup, and the auto-configurations in this package.
  * </ol>
  */

@@ -28,8 +28,8 @@ class ArchitectureTest {
       Arrays.asList(
           (CORE
                   + " interface internals settings threads nodes balancer tracing registry clients"
-                  + " servers gateways dubbo methods messages sentinel reporting config actuator"
-                  + " startup entry")
+                  + " servers gateways dubbo methods messages sentinel databases reporting"
+                  + " config actuator startup entry")
               .split(" "));
 
   /** Their names are released, so they share the root package with the entry points. */

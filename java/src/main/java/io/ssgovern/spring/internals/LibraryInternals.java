@@ -93,6 +93,12 @@ public enum LibraryInternals {
       "AsyncAppender appenderRefs",
       "rewrite.RewriteAppender appenderRefs rewritePolicy"),
 
+  /** Spring Boot reads this field from the bean, which is a proxy, and not through a getter. */
+  HIKARI_POOL(
+      "Spring Boot's meters jdbc.connections may have no value",
+      "com.zaxxer.hikari.",
+      "HikariDataSource pool"),
+
   /** Dubbo has no method that returns its shutdown hook. */
   DUBBO_SHUTDOWN_HOOK(
       "Dubbo may stop before its running requests have ended",

@@ -45,13 +45,19 @@ public final class Outbox {
   final Backlog sampled = new Backlog("spans", 512 << 10);
 
   final Backlog notable = new Backlog("spans", 512 << 10);
+
+  /** Apart from the other spans of statements, because the collector has no text without them. */
+  final Backlog examples = new Backlog("spans", 512 << 10);
+
+  final Backlog statements = new Backlog("spans", 1 << 20);
   final Backlog lines = new Backlog("logs", 1 << 20);
   final Backlog samples = new Backlog("samples", 512 << 10);
 
   /** Names the settings by which this process marks failures; empty if it marks none. */
   public volatile String marking = "";
 
-  private final List<Backlog> backlogs = Arrays.asList(sampled, notable, lines, samples);
+  private final List<Backlog> backlogs =
+      Arrays.asList(sampled, notable, examples, statements, lines, samples);
   private final byte[] reporter = new byte[16];
   private final List<Interval> intervals = new ArrayList<>();
   private final Map<String, Long> losses = new HashMap<>();

@@ -8,7 +8,7 @@ import java.util.concurrent.atomic.AtomicBoolean;
 /** What a served request and a sent call have in common: one count, and perhaps one span. */
 abstract class RecordedCall {
   private static final int SERVER = 2;
-  private static final int CLIENT = 3;
+  static final int CLIENT = 3;
 
   /** Null if this call is not recorded. */
   final Recorder recorder;
@@ -85,6 +85,8 @@ abstract class RecordedCall {
     attributes.put("ssg.attempts", attempts > 1 ? attempts : "");
     attributes.put("ssg.kept", reason);
     boolean isServed = kind.part == Kind.Part.SERVED;
+    int statements = isServed ? span.statements().count() : 0;
+    attributes.put("ssg.statements", statements > 0 ? statements : "");
     int outcome = kind.statusClass;
     double agoS = recorder.runtime.nowS() - startedS;
     Proto encoded =

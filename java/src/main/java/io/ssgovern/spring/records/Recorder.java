@@ -22,12 +22,16 @@ public final class Recorder {
 
   public final Outbox outbox = new Outbox();
   public final Lines lines = new Lines(this);
+  public final Statements statements;
 
   /** Returns the {@code traceparent} of a tracing library's span in this thread, or null. */
   public volatile Supplier<String> foreignSpan = () -> null;
 
   /** Whether that library's sampled spans reach a collector, and not only Zipkin, for example. */
   public volatile boolean isForeignExported = true;
+
+  /** Whether Micrometer Tracing sends its spans to a collector. */
+  public volatile boolean hasExporter;
 
   /** Whether OpenTelemetry's agent writes the headers of the trace. */
   public volatile boolean hasAgent;
@@ -45,6 +49,7 @@ public final class Recorder {
   /** Takes the service and the version of this process. */
   public Recorder(CallRuntime runtime, LongSupplier wallUs, String service, String version) {
     callSamples = new CallSamples(service);
+    statements = new Statements(this, service);
     this.runtime = runtime;
     this.wallUs = wallUs;
     this.version = version;
@@ -139,6 +144,7 @@ public final class Recorder {
           }
         });
     outbox.addCalls(timeMs, drained);
+    statements.forgetUnused();
     tracesDue.accumulateAndGet(1, Math::max);
   }
 

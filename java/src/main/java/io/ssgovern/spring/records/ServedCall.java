@@ -2,7 +2,6 @@ package io.ssgovern.spring.records;
 
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
-import java.util.List;
 
 /** The record of one incoming request. Safe for any thread. Only its first end counts. */
 public final class ServedCall extends RecordedCall {
@@ -46,11 +45,13 @@ public final class ServedCall extends RecordedCall {
     int outcome = refusal != null ? Kind.REFUSED : classOf(status, Kind.ABANDONED);
     Kind kind = new Kind(Kind.Part.SERVED, caller, named, request.method, outcome, lane, version);
     String reason = count(kind, status, thrown == null ? null : typeOf(thrown), refusal);
-    List<SentCall> related = span.related(reason != null);
-    if (related != null) {
-      related.forEach(each -> each.keep("related"));
-      keep(reason == null ? "related" : reason);
-    }
+    span.statements()
+        .end(
+            reason != null || span.hasKeptCall(),
+            () -> {
+              span.takeRelated().forEach(call -> call.keep("related"));
+              keep(reason == null ? "related" : reason);
+            });
   }
 
   /** Links the line that the server logs for an exception, after the request, to the request. */

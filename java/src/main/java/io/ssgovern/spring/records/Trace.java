@@ -48,6 +48,7 @@ public final class Trace {
   private List<SentCall> calls;
 
   private boolean hasKeptCall;
+  private RequestStatements statements;
 
   private Trace(long high, long low, long id, int flags) {
     this.high = high;
@@ -154,11 +155,21 @@ public final class Trace {
     }
   }
 
-  /** Returns the calls to send with this request's span, or null if the span is not to be sent. */
-  synchronized List<SentCall> related(boolean isKept) {
+  synchronized boolean hasKeptCall() {
+    return hasKeptCall;
+  }
+
+  /** Returns the calls to send with this request's span. */
+  synchronized List<SentCall> takeRelated() {
     List<SentCall> found = calls;
     calls = null;
-    return !isKept && !hasKeptCall ? null : found == null ? new ArrayList<>() : found;
+    return found == null ? new ArrayList<>() : found;
+  }
+
+  /** Returns this request's calls to databases. A tracing library exports no spans for them. */
+  synchronized RequestStatements statements() {
+    statements = statements == null ? new RequestStatements(isChosen || isExported) : statements;
+    return statements;
   }
 
   private static long randomId() {

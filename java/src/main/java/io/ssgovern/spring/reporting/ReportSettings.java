@@ -23,6 +23,7 @@ final class ReportSettings {
   final int logLevel;
   final double logShare;
   final boolean hasSamples;
+  final boolean hasStatements;
 
   private final Map<String, String> given;
 
@@ -34,6 +35,7 @@ final class ReportSettings {
     logLevel = level();
     logShare = number("log-share", "1", 0, 1, SHARE);
     hasSamples = flag("samples");
+    hasStatements = flag("statements");
   }
 
   /** Throws IllegalArgumentException for a value that cannot be used. */

@@ -192,6 +192,7 @@ final class Reporter implements ApplicationListener<ApplicationEvent>, AutoClose
       changes = collectors.settings;
       settings = own.with(changes);
       recorder.configure(settings.isEnabled, settings.traceShare);
+      recorder.statements.isWanted = settings.hasStatements;
     }
     int level = settings.isEnabled ? settings.logLevel : Lines.OFF;
     recorder.lines.configure(level, settings.logShare, nodes.token());

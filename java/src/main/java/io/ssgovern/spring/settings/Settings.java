@@ -21,7 +21,14 @@ public final class Settings {
   /** The settings under {@code ssgovern.report}. */
   public static final List<String> OF_REPORTS =
       Collections.unmodifiableList(
-          Arrays.asList("enabled", "interval", "trace-share", "log-level", "log-share", "samples"));
+          Arrays.asList(
+              "enabled",
+              "interval",
+              "trace-share",
+              "log-level",
+              "log-share",
+              "samples",
+              "statements"));
 
   /** The settings under {@code ssgovern.failures}. */
   public static final List<String> OF_FAILURES =

@@ -30,6 +30,7 @@ public final class MicrometerSpans {
             .anyMatch(
                 each ->
                     beans.getBeanNamesForType(ClassUtils.resolveClassName(each, null)).length > 0);
+    recorder.hasExporter = recorder.isForeignExported;
     recorder.foreignSpan = () -> headerOf(tracer.currentTraceContext().context());
     if (recorder.isForeignExported) {
       KeyValues marks = KeyValues.of("ssg.instance", instance, "ssg.counted", TracingAgent.COUNTED);

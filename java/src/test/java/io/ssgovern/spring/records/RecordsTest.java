@@ -11,6 +11,7 @@ import io.ssgovern.spring.json.Json;
 import io.ssgovern.spring.rules.Facts;
 import io.ssgovern.spring.rules.Refusal;
 import io.ssgovern.spring.runtime.FakeRuntime;
+import java.io.IOException;
 import java.io.PrintWriter;
 import java.io.StringWriter;
 import java.nio.ByteBuffer;
@@ -118,6 +119,73 @@ class RecordsTest {
     Map<String, String> headers = new HashMap<>();
     call.writeHeaders(headers::put);
     return headers;
+  }
+
+  private void run(String sql, Trace served, double tookS) {
+    Statements.Call call = recorder.statements.startSql("mysql@db:3306", sql, served, "");
+    runtime.nowS += tookS;
+    call.end(Statements.Outcome.GOOD, null);
+  }
+
+  @Test
+  void statementsLoseTheirValuesAsInTheSdk() throws IOException {
+    List<Json> vectors = FakeRuntime.vectors("statements.json").list(vector -> vector);
+    assertFalse(vectors.isEmpty());
+    for (Json vector : vectors) {
+      SqlText got = SqlText.of(SqlScanner.withoutValues(vector.text("sql"), vector.text("system")));
+      assertEquals(vector.text("text"), got.text);
+      assertEquals(vector.text("route"), got.route);
+    }
+  }
+
+  @Test
+  void hugeStatementsAreCutWithoutOverflowingTheStack() {
+    String rows = String.join(", ", Collections.nCopies(100_000, "(1, 'hush', now())"));
+    String text = SqlText.of(SqlScanner.withoutValues("insert into t values " + rows, "h2")).text;
+    assertTrue(text.matches("insert into t values \\(\\?, now\\(\\)\\).{0,20}[.]{3}"), text);
+  }
+
+  @Test
+  void tenThousandQueriesAreCountedAndHaveFewSpans() {
+    run("select a from t where id = 0", null, 0);
+    assertEquals(1, reported(SPANS).size(), "a new statement has an example");
+    ServedCall quiet = recorder.serve(message("/"), "", 1);
+    run("select a from t where id = 1", quiet.span(), 0);
+    quiet.end(200, "/", null, null);
+    assertEquals(0, reported(SPANS).size());
+
+    ServedCall request = recorder.serve(message("/"), "", 1);
+    IntStream.range(0, 10_000)
+        .forEach(id -> run("select a from t where id = " + id, request.span(), 0));
+    run("select a from t where id = 1", request.span(), 0.1);
+    request.end(200, "/", null, null);
+    endInterval();
+    Fields report = new Fields(recorder.outbox.reportFor("a", 0));
+    assertEquals(1 + 100 + 1, report.messages(SPANS).size());
+    assertEquals(1 + 10_001, report.messages(CALLS).stream().mapToLong(Fields::calls).sum());
+  }
+
+  @Test
+  void anExampleThatEndsAfterItsRequestStillHasItsParent() {
+    ServedCall request = recorder.serve(message("/"), "", 1);
+    Statements.Call late = recorder.statements.startCommand("redis@r:1", "GET", request.span(), "");
+    request.end(200, "/", null, null);
+    late.end(Statements.Outcome.GOOD, null);
+    assertEquals(
+        Arrays.asList("GET /", "GET"),
+        reported(SPANS).stream().map(span -> span.text(4)).collect(Collectors.toList()));
+  }
+
+  @Test
+  void statementsBeyondTheLimitShareOneName() {
+    IntStream.range(0, 600).forEach(number -> run("select a from t" + number, null, 0));
+    List<Fields> counted = reported(CALLS);
+    assertEquals(501, counted.size());
+    assertEquals(600, counted.stream().mapToLong(Fields::calls).sum());
+    runtime.nowS += 7_200;
+    endInterval();
+    run("select a from u", null, 0);
+    assertTrue(reported(CALLS).get(0).text(4).startsWith("SELECT u #"));
   }
 
   @Test
