@@ -33,7 +33,7 @@ AREAS = {
     "rollouts": "rollout|mixed_c",
     "transactions": "transactions|barrier|bank|seata",
     "telemetry": "telemetry|collector|alarms|reporter|metric|logs|prometheus|skywalking"
-    "|victorialogs|notices|system_changes",
+    "|victorialogs|notices|system_changes|statements",
     "console": "console",
     "http": "http|test_proxy.py|sign_on",
     "access": "access|rights|teams|tls|secret|tickets|sign_on|password|logins_end",

@@ -69,7 +69,7 @@ def routes_of(release: str, main: str = "Edge") -> str:
     return f"spring.cloud.gateway{server}.routes"
 
 
-def _agent(collector_port: int) -> dict[str, str]:
+def agent_settings(collector_port: int) -> dict[str, str]:
     """Return the documented settings of OpenTelemetry's agent. No cloud is asked for metadata."""
     providers = ("EnvironmentResourceProvider", "ServiceInstanceIdResourceProvider")
     return {
@@ -166,7 +166,7 @@ class SpringSite:
             settings = ("spring.main.sources=probe.Rest", *settings)
         java = str(JAVA_8) if release == "boot2" and JAVA_8.exists() else "java"
         service = dict(each.split("=", 1) for each in (name, *settings))["spring.application.name"]
-        env = _agent(traced_to) | {"OTEL_SERVICE_NAME": service} if traced_to else {}
+        env = agent_settings(traced_to) | {"OTEL_SERVICE_NAME": service} if traced_to else {}
         command: list[object] = [
             "-cp",
             path,

@@ -58,9 +58,13 @@ def build(version: Version, *folders: str) -> None:
     wanted = {"undertow": has_undertow, "jasypt": version.jasypt}
     profiles = ",".join([*folders, *filter(wanted.get, wanted)])
     gateway = "spring-cloud-starter-gateway" + ("" if version.is_of(2) else "-server-webflux")
+    generation = "" if version.is_of(2) else version.boot[0]
+    druid = f"druid-spring-boot-{generation}-starter".replace("--", "-")
+    dynamic = f"dynamic-datasource-spring-boot{generation}-starter"
     commands = (
         f"mvn -q -B -P{profiles} -Dboot={version.boot} -Dcloud={version.cloud}"
         f" -Dmybatis={version.mybatis} -Djasypt={version.jasypt}"
+        f" -Ddruid={druid} -Ddynamic={dynamic}"
         f" -Dgateway={gateway} dependency:copy-dependencies -DoutputDirectory=lib\n"
         "javac -proc:none -nowarn -parameters --release 8 -cp 'lib/*' classes/field/*.java"
     )
@@ -87,6 +91,7 @@ def main() -> None:
     for version in OF_THE_FIELD:
         build(version, "shop", "habits")
         build(version, "gateway")
+        build(version, "databases")
 
 
 if __name__ == "__main__":
