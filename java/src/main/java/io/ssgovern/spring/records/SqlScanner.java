@@ -13,7 +13,7 @@ import java.util.regex.Pattern;
  * is read, or its quotes do not pair, the rest is dropped.
  */
 final class SqlScanner {
-  static final int READ_CHARS_MAX = 16 << 10;
+  private static final int READ_CHARS_MAX = 16 << 10;
   private static final String CUT = "...";
   private static final int BEFORE_CHARS = 20;
 

@@ -3,7 +3,6 @@ package io.ssgovern.spring.records;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.atomic.AtomicInteger;
 
 /**
  * Counts the calls to databases by statement, and chooses those that become spans. Mirrors the
@@ -29,7 +28,6 @@ public final class Statements {
   }
 
   private static final int STATEMENTS_MAX = 500;
-  private static final int CACHE_CHARS_MAX = 2 << 20;
   private static final int NAME_CHARS_MAX = 120;
   private static final double IDLE_S = 3_600;
   private static final double EXAMPLE_S = 300;
@@ -54,8 +52,7 @@ public final class Statements {
   private final String service;
   private final Example overflow = new Example();
   private final Map<Kind, Example> known = new ConcurrentHashMap<>();
-  private final Map<String, Map<String, SqlText>> cache = new ConcurrentHashMap<>();
-  private final AtomicInteger cachedChars = new AtomicInteger();
+  private final SqlCache texts = new SqlCache();
 
   Statements(Recorder recorder, String service) {
     this.recorder = recorder;
@@ -79,19 +76,7 @@ public final class Statements {
    * @param served the span of the request that causes it, or null
    */
   public Call startSql(String database, String sql, Trace served, String lane) {
-    Map<String, SqlText> texts = cache.computeIfAbsent(database, any -> new ConcurrentHashMap<>());
-    SqlText text = texts.get(sql);
-    if (text == null) {
-      // A statement with literals is new each time, but its scanned form is not.
-      String scanned = SqlScanner.withoutValues(sql, systemOf(database));
-      text = texts.get(scanned);
-      if (text == null) {
-        text = SqlText.of(scanned);
-        remember(texts, scanned, text);
-      }
-      remember(texts, sql, text);
-    }
-    return new Call(database, text, served, lane);
+    return new Call(database, texts.of(database, sql), served, lane);
   }
 
   /** Like {@link #startSql}, for a command of which only the name is recorded. */
@@ -105,17 +90,7 @@ public final class Statements {
     known.values().removeIf(example -> example.dueS <= sinceS);
   }
 
-  private void remember(Map<String, SqlText> texts, String key, SqlText text) {
-    if (key.length() <= SqlScanner.READ_CHARS_MAX) {
-      texts.put(key, text);
-      if (cachedChars.addAndGet(key.length() + 200) > CACHE_CHARS_MAX) {
-        cachedChars.set(0);
-        cache.clear();
-      }
-    }
-  }
-
-  private static String systemOf(String database) {
+  static String systemOf(String database) {
     return database.substring(0, database.indexOf('@'));
   }
 
