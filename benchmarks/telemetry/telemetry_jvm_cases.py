@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import json
+import statistics
 import sys
 import time
 from collections.abc import Mapping, Sequence
@@ -33,6 +34,8 @@ _OFF, _WITH_AGENT, _WITH_STARTER = "no reporting", "the agent", "the starter"
 _FLEETS = {_WITH_AGENT: 10, _WITH_STARTER: 200}
 """The JVMs whose requests each collector receives in the replay."""
 _CONNECTIONS = 4
+_QUERIES, _ROUNDS, _ROUND_REQUESTS = 30, 5, 300
+_KINDS = {"bound": "with parameters", "literal": "with changing literals"}
 _SPANS_PER_S, _SMALL_PER_S, _QUEUE_SPANS = 5_000, 150, 2_048
 
 
@@ -79,7 +82,7 @@ def _working_s(pid: int) -> float:
     return total_s
 
 
-async def _requests(port: int, count: int, rate: float) -> None:
+async def _requests(port: int, count: int, rate: float, path: str = "/orders") -> None:
     """Send requests at `rate`, or as fast as a few connections get their answers."""
     numbers, began_s = iter(range(count)), time.monotonic()
 
@@ -88,7 +91,7 @@ async def _requests(port: int, count: int, rate: float) -> None:
         with contextlib.closing(writer):
             for number in numbers:
                 await asyncio.sleep(began_s + number / rate - time.monotonic())
-                writer.write(f"GET /orders/{number} HTTP/1.1\r\nhost: shop\r\n\r\n".encode())
+                writer.write(f"GET {path}/{number} HTTP/1.1\r\nhost: shop\r\n\r\n".encode())
                 head = await reader.readuntil(b"\r\n\r\n")
                 if not head.startswith(b"HTTP/1.1 200") or await reader.readexactly(1) != b"1":
                     raise LoadError(f"the application answered {head[:40]!r}")
@@ -97,7 +100,12 @@ async def _requests(port: int, count: int, rate: float) -> None:
 
 
 async def _jvm(
-    bench: Bench, stack: contextlib.AsyncExitStack, name: str, site: _Site, options: Sequence[str]
+    bench: Bench,
+    stack: contextlib.AsyncExitStack,
+    name: str,
+    site: _Site,
+    options: Sequence[str],
+    first_path: str = "/orders/1",
 ) -> tuple[int, int]:
     """Start the application on all cores; return its process id and port."""
     port, place = free_port(), bench.place(f"shop with {name}")
@@ -116,7 +124,7 @@ async def _jvm(
     process = await stack.enter_async_context(running(argv, replace(place, server_cores=cores)))
 
     async def answers() -> None:
-        if not await _get(port, "/orders/1"):
+        if not await _get(port, first_path):
             raise ConnectionError("the answer is not 200")
 
     await process.until_serving(answers, within_s=300.0)
@@ -145,11 +153,17 @@ class _Measured(NamedTuple):
     recorded: dict[str, list[RecordedRequest]]
 
 
-async def _with_jvms(bench: Bench, sites: Mapping[str, _Site], starter: Relay) -> _Measured:
-    """Run the three JVMs side by side, so that a drift of the machine's speed affects all alike."""
+async def _built(bench: Bench) -> tuple[str, Path]:
+    """Return the application's class path, and the agent's jar."""
     path = (await _build(bench, "Busy"))["Busy"]
     await maven(bench.directory, "dependency:copy", f"-Dartifact={_AGENT}", "-DoutputDirectory=.")
     [jar] = bench.directory.glob("opentelemetry-javaagent*.jar")
+    return path, jar
+
+
+async def _with_jvms(bench: Bench, sites: Mapping[str, _Site], starter: Relay) -> _Measured:
+    """Run the three JVMs side by side, so that a drift of the machine's speed affects all alike."""
+    path, jar = await _built(bench)
     async with contextlib.AsyncExitStack() as stack:
         stock = nginx_with(f"server {{ listen {HOST}:{(port := free_port())}; return 200 1; }}")
         await stack.enter_async_context(running(stock.argv, bench.place("s"), files=stock.files))
@@ -246,6 +260,70 @@ async def busy_jvms(bench: Bench) -> list[Result]:
     ]
 
 
+async def _query_costs_s(
+    bench: Bench, jvms: Mapping[str, tuple[int, int]], kind: str
+) -> dict[str, float]:
+    """Return each JVM's CPU time for a query: that of requests with queries, less those without."""
+    costs_s: dict[str, list[float]] = {name: [] for name in jvms}
+    for _ in range(2 if bench.quick else _ROUNDS):
+        used_s = dict.fromkeys(jvms, 0.0)
+        for sign, queries in ((1, _QUERIES), (-1, 0)):
+            before_s = {name: _working_s(pid) for name, (pid, _) in jvms.items()}
+            path = f"/{kind}/{queries}"
+            await asyncio.gather(
+                *(_requests(port, _ROUND_REQUESTS, RATE, path) for _, port in jvms.values())
+            )
+            for name, (pid, _) in jvms.items():
+                used_s[name] += sign * (_working_s(pid) - before_s[name])
+        for name in jvms:
+            costs_s[name].append(used_s[name] / (_ROUND_REQUESTS * _QUERIES))
+    return {name: statistics.median(rounds) for name, rounds in costs_s.items()}
+
+
+async def query_cost(bench: Bench) -> list[Result]:
+    """What recording adds to a query of H2 through HikariCP, with everyone's default settings."""
+    what = "telemetry: CPU time that recording adds to a query"
+    if missing := _missing("mvn", "javac"):
+        return [Result(what, {OURS: missing})]
+    path, jar = await _built(bench)
+    async with contextlib.AsyncExitStack() as stack:
+        site = await _site(bench, stack, OURS)
+        agent = [f"-javaagent:{jar}", f"-Dotel.exporter.otlp.endpoint=http://{HOST}:{site.port}"]
+        options = {_OFF: [], _WITH_AGENT: agent, _WITH_STARTER: []}
+        bench.say("starting three JVMs")
+        started = await asyncio.gather(
+            *(
+                _jvm(bench, stack, name, site, ["-cp", path, *own], "/bound/1/1")
+                for name, own in options.items()
+            )
+        )
+        jvms = dict(zip(options, started, strict=True))
+        bench.say("warming them up")
+        for kind in _KINDS:
+            warming = 200 if bench.quick else 6_000, 3 * RATE, f"/{kind}/{_QUERIES}"
+            await asyncio.gather(*(_requests(port, *warming) for _, port in started))
+        results = []
+        for kind, words in _KINDS.items():
+            bench.say(f"measuring statements {words}")
+            cost_s = await _query_costs_s(bench, jvms, kind)
+            starter_s, agent_s = (
+                cost_s[name] - cost_s[_OFF] for name in (_WITH_STARTER, _WITH_AGENT)
+            )
+            results.append(
+                Result(
+                    f"{what} {words}",
+                    {OURS: Figure(starter_s, "s"), _WITH_AGENT: Figure(agent_s, "s")},
+                    "< half of the agent's",
+                    starter_s < agent_s / 2,
+                    [f"without reporting, a query takes {Figure(cost_s[_OFF], 's')}"],
+                )
+            )
+        answer = await exchange(site.http_port, "GET /api/v1/telemetry/statements HTTP/1.1")
+        if {bool(row["route"]) for row in json.loads(answer)["statements"]} != {True, False}:
+            raise LoadError("the collector lacks the statements of the starter or of the agent")
+    return results
+
+
 async def _send_small(exporter: SpanExporter, number: int) -> None:
     pieces, due_s = template(number % 20, 3), time.monotonic() + number / _SMALL_PER_S
     while True:
@@ -285,4 +363,8 @@ async def busy_sender(bench: Bench) -> list[Result]:
     return [Result(f"telemetry: {what}", {OURS: lost}, "none", not lost.value)]
 
 
-CASES = (Case("telemetry-jvms", busy_jvms), Case("telemetry-busy-sender", busy_sender))
+CASES = (
+    Case("telemetry-jvms", busy_jvms),
+    Case("telemetry-busy-sender", busy_sender),
+    Case("telemetry-query-cost", query_cost),
+)

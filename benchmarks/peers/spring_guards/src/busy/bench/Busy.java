@@ -40,5 +40,16 @@ public class Busy {
       LOG.info("showing the order {} after {} views", id, views);
       return client.getForObject("http://stock/", String.class);
     }
+
+    /** Every statement with a literal is new, so no cache of statements knows it. */
+    @GetMapping("/{kind}/{count}/{id}")
+    String queries(@PathVariable String kind, @PathVariable int count, @PathVariable long id) {
+      var sql = "select views from orders where id = ? and views <> ";
+      for (int index = 1; index <= count; index++) {
+        long other = kind.equals("literal") ? -(id * count + index) : -1;
+        database.queryForObject(sql + other, int.class, 1);
+      }
+      return "1";
+    }
   }
 }
