@@ -76,7 +76,11 @@ class Shop(NamedTuple):
     def calls_of(self, service: str) -> dict[str, tuple[int, int]]:
         """Return the calls and errors of each edge to a database."""
         edges = (edge for edge in self.ask("topology")["edges"] if edge["caller"] == service)
-        return {edge["callee"]: (edge["calls"], edge["errors"]) for edge in edges}
+        return {
+            edge["callee"]: (edge["calls"], edge["errors"])
+            for edge in edges
+            if "@" in edge["callee"]
+        }
 
 
 @pytest.fixture(scope="module")
