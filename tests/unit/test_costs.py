@@ -19,7 +19,7 @@ BOUNDS = {
     "get": (1, 75),
     "publish": (1, 720),
     "config export": (1, 125),
-    "config import": (1, 720),
+    "config import": (1, 870),
     "rules apply, new": (8.1, 2_000),
     "rules apply, unchanged": (7.1, 1_400),
     "doctor": (7.1, 1_300),

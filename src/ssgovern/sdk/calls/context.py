@@ -23,6 +23,7 @@ from urllib.parse import quote, unquote
 from ssgovern import limits
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.calls.records.spans import EndedCall
+from ssgovern.sdk.calls.records.statements import RequestStatements
 from ssgovern.sdk.client import arguments
 from ssgovern.sdk.rules import limits as rule_limits
 
@@ -127,6 +128,7 @@ class CallContext:
         "lane",
         "marks",
         "on_call_outcome",
+        "statements",
         "thread",
         "xid",
     )
@@ -155,6 +157,8 @@ class CallContext:
         the first entry is enough to tell whether any call has been reported. Copies of the context
         share the list.
         """
+        self.statements: list[RequestStatements] = []
+        """Has one item once the request has called a database. Copies share the list."""
         self.marks: list[str] = []
         """Why the request has failed, whatever its status. Copies of the context share the list."""
         self.deadline: list[float] | None = None

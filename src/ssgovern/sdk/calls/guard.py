@@ -228,7 +228,11 @@ class Admission(LimitedRequest):
     def _maybe_send_span(self, key: SeriesKey, status: int, duration_s: float) -> None:
         counts, context, refusal = self._runtime.counts, self.context, self.refusal
         kept = counts.why_kept(key, duration_s, context.is_sampled)
-        if not kept and not (context.calls and context.calls[0][0]):
+        statements = context.statements[0] if context.statements else None
+        is_needed = (context.calls and context.calls[0][0]) or (
+            statements and statements.notable_spans
+        )
+        if not kept and not is_needed:
             return
         sink = counts.span_sink
         if sink is None or self.has_other_span or opentelemetry_parent() is not None:
@@ -238,6 +242,8 @@ class Admission(LimitedRequest):
         for call in tuple(context.calls):
             if not call[0]:
                 sink(span_of_call(call, own.span_id, wall_ahead_s))
+        if statements:
+            statements.send_held()
         span = CallSpan(
             trace_id=own.trace_id,
             span_id=own.span_id,
@@ -259,5 +265,6 @@ class Admission(LimitedRequest):
             kept=kept or RELATED,
             transaction=context.began or context.xid,
             is_marked=key[4] > MARKED,
+            statements=statements.count if statements else 0,
         )
         sink(span)

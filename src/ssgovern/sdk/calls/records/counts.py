@@ -138,6 +138,8 @@ class CallSpan(NamedTuple):
     kept: str
     transaction: str = ""
     is_marked: bool = False
+    statements: int = 0
+    """A request's calls to databases, including those that have no span."""
 
 
 class CallCounts:

@@ -200,6 +200,7 @@ class BalancerTest extends Fixture {
         Arrays.asList(
             "call",
             "full",
+            "keys",
             "lane",
             "marked",
             "marked-2",
