@@ -1,0 +1,1 @@
+"""The CPU time of every command, console page and HTTP route."""
