@@ -14,7 +14,7 @@ from harness.pages import INSTALLED
 from installers.spring_config import RELEASES
 
 SOURCES, BUILT = Path(__file__).parents[1] / "tls", INSTALLED / "tls"
-NACOS = ("1.1.4", "1.4.2", "2.2.1", "2.5.1", "3.2.1")
+NACOS = ("1.1.4", "1.4.2", "2.2.1", "2.5.1", "3.2.1", "3.3.1")
 _LIBRARY = "-f library.xml -Dgroup={} -Dartifact={} -Drelease={}"
 _OPTIONS = {
     **{f"nacos-{e}": _LIBRARY.format("com.alibaba.nacos", "nacos-client", e) for e in NACOS},

@@ -10,6 +10,10 @@
       <groupId>${group}</groupId>
       <artifactId>${artifact}</artifactId>
       <version>${release}</version>
+      <exclusions>
+        <!-- It serves only Logback 1.2, and the registry lacks it for Nacos 3.3.1. -->
+        <exclusion><groupId>com.alibaba.nacos</groupId><artifactId>nacos-logback-adapter-12</artifactId></exclusion>
+      </exclusions>
     </dependency>
     <dependency>
       <groupId>org.slf4j</groupId>

@@ -11,7 +11,11 @@
       <dependency>
         <groupId>com.alibaba.nacos</groupId>
         <artifactId>nacos-client</artifactId>
-        <version>3.2.1</version>
+        <version>3.3.1</version>
+        <exclusions>
+          <!-- It serves only Logback 1.2, and the registry lacks it for Nacos 3.3.1. -->
+          <exclusion><groupId>com.alibaba.nacos</groupId><artifactId>nacos-logback-adapter-12</artifactId></exclusion>
+        </exclusions>
       </dependency>
       <dependency>
         <groupId>com.alibaba.cloud</groupId>
