@@ -255,6 +255,8 @@ def test_only_the_searched_services_are_looked_up_in_earlier_calls(tmp_path: Pat
         *(f"s{n}" for n in range(29, 10, -1)),
     ]
     assert (found.more, len(asked[1].focus.services)) == (True, 23)
+    # The first calls, the earlier calls, and one query for the steps of all searched services.
+    assert [len(query.focus.services) for query in asked] == [0, 23, 20]
 
 
 def test_a_sender_is_listed_for_any_series_in_the_range(tmp_path: Path) -> None:

@@ -39,15 +39,15 @@ def listed(calls: list[tuple[str, int]], hours: int, kept_from_s: int = 0) -> li
             for name, time_s in calls
             if plan.since_s <= time_s < plan.until_s
         )
-        series = {n: SimpleNamespace(name=n, version=n, first_ms=0, points=[]) for n, _ in counts}
-        for (name, time_ms), count in counts.items():
-            series[name].points.append(SimpleNamespace(time_ms=time_ms, calls=count))
         return SimpleNamespace(
             since_ms=plan.since_s * 1000,
             step_ms=plan.step_s * 1000,
             missing=[],
-            series=series.values(),
-            edges=[SimpleNamespace(callee="stock", layers=series.values())],
+            outcomes=[
+                (time_ms if points else 0, "stock", name, count, 0)
+                for (name, time_ms), count in counts.items()
+                if name or not query.is_versioned
+            ],
         )
 
     times = {"since_ms": (NOW_S - hours * HOUR_S) * 1000, "until_ms": NOW_S * 1000}

@@ -7,9 +7,9 @@ calls also cover services that are not registered, and events that the nodes no 
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
-from functools import partial
 from itertools import groupby
 from types import MappingProxyType
 from typing import Any
@@ -18,7 +18,7 @@ from ssgovern import limits as node_limits
 from ssgovern.bilingual import Text, in_both
 from ssgovern.capabilities.rules.console.routes import rules_url
 from ssgovern.capabilities.telemetry.alarms.wording import span_text
-from ssgovern.capabilities.telemetry.answers import MissingCollector
+from ssgovern.capabilities.telemetry.answers import MissingCollector, OutcomeList
 from ssgovern.capabilities.telemetry.changes import limits
 from ssgovern.capabilities.telemetry.changes.bodies import (
     ChangeScope,
@@ -34,7 +34,7 @@ from ssgovern.capabilities.telemetry.changes.versions import (
     steps_of,
     turning_points,
 )
-from ssgovern.capabilities.telemetry.queries import CallSeriesQuery, TelemetryQuery, TopologyQuery
+from ssgovern.capabilities.telemetry.queries import OutcomesQuery, TelemetryQuery
 from ssgovern.model import DEFAULT_GROUP, Instance, Reach, ServiceKey
 from ssgovern.model.copies import home_site
 from ssgovern.model.instance import DUBBO_PREFIXES
@@ -50,13 +50,15 @@ _ACTIONS = (EventKind.UPDATED, EventKind.UNHEALTHY, EventKind.OUT_OF_SERVICE, Ev
 _LOOKED_BACK_MS = 3_600_000
 _FINE_STEP_MS, _FINE_RANGE_MS = 60_000, 6 * 3_600_000
 """Collectors answer in steps of under a minute only for a range up to this length."""
+_POINTS = 1_000
+_RANGES_MS = tuple(_POINTS * 1000 * step_s for step_s in (10, 30, 60, 300, 900, 3_600))
+"""Ranges between the same two of these lengths get the same steps, so one query serves them."""
 _LEAD_MS = 900_000
 """The calls of this time before a new version show which version is the older one."""
 _SAME_START_MS = 60_000
 _SAME_ACTION_MS = 10_000
 _NAMED_MAX = 3
 _COMMANDS_MAX = 10
-_EDGES_MAX = 2_000
 _TURNS: dict[Turn, tuple[str, Text]] = {
     "stop": ("stop", Text("stopped and deregistered", "已正常注销")),
     "crash": (
@@ -271,52 +273,66 @@ async def from_calls(
 ) -> SystemChanges:
     """Return the first calls of versions that had none shortly before, and the rollbacks."""
     length_ms = max(scope.until_ms - scope.since_ms, _LOOKED_BACK_MS)
-    during = query_range(scope.namespace, scope.since_ms, scope.until_ms)
-    around = scope.services[0] if len(scope.services) == 1 else ""
-
     found: list[SystemChange] = []
     missing: list[MissingCollector] = []
 
-    async def versions(times: dict[str, Any], of: list[str]) -> tuple[int, dict[Pair, int]]:
-        """Return the start of the range, and the first call of each service's versions."""
-        query = TopologyQuery(**times, around=around, layers=True, top=_EDGES_MAX)
-        graph = await ask(query.focused(is_counting=True, is_whole=True, services=of))
-        missing.extend(graph.missing)
-        layers = ((edge.callee, each) for edge in graph.edges for each in edge.layers)
-        return graph.since_ms, {(name, e.version): e.first_ms for name, e in layers if e.version}
-
-    async def steps_in(name: str, since_ms: int, until_ms: int) -> list[VersionStep]:
+    async def counted(names: list[str], since_ms: int, until_ms: int, points: int) -> OutcomeList:
         times = query_range(scope.namespace, since_ms, until_ms)
-        query = CallSeriesQuery(**times, service=name, by="version", points=1_000)
-        answer = await ask(query.focused(is_counting=True))
+        query = OutcomesQuery(**times, by="version", is_versioned=True, points=points)
+        answer: OutcomeList = await ask(query.focused(services=names))
         missing.extend(answer.missing)
-        return [each for each in steps_of(answer) if each.start_ms < scope.until_ms]
+        return answer
 
-    since_ms, first_ms = await versions(during, scope.services)
+    async def first_calls(
+        names: list[str], since_ms: int, until_ms: int
+    ) -> tuple[int, dict[Pair, int]]:
+        """Return the start of the range, and the first call of each service's versions."""
+        answer = await counted(names, since_ms, until_ms, 0)
+        newest_first = sorted(answer.outcomes, reverse=True)
+        return answer.since_ms, {(name, version): ms for ms, name, version, *_ in newest_first}
+
+    async def steps_in(
+        names: list[str], since_ms: int, until_ms: int
+    ) -> dict[str, list[VersionStep]]:
+        steps = steps_of(await counted(names, since_ms, until_ms, _POINTS))
+        return {
+            name: [step for step in steps.get(name, ()) if step.start_ms < scope.until_ms]
+            for name in names
+        }
+
+    since_ms, first_ms = await first_calls(scope.services, scope.since_ms, scope.until_ms)
     new, counts = set(first_ms), Counter(name for name, _ in first_ms)
     if new and since_ms > 0:
-        before = query_range(scope.namespace, since_ms - length_ms, since_ms)
         # Only the latest services are searched, and those with several versions always qualify.
         last_ms = {name: ms for (name, _), ms in sorted(first_ms.items(), key=lambda e: e[1])}
         sure_ms = sorted(ms for name, ms in last_ms.items() if counts[name] > 1)
         unsearched_ms = sure_ms[: -limits.CHANGES_SERVICES_MAX]
         some = [name for name, ms in last_ms.items() if unsearched_ms and ms >= unsearched_ms[-1]]
-        _, earlier = await versions(before, scope.services or some)
+        _, earlier = await first_calls(scope.services or some, since_ms - length_ms, since_ms)
         new -= earlier.keys()
     latest = sorted(first_ms, key=lambda each: (-first_ms[each], each not in new, each))
     names = [each[0] for each in latest if each in new or counts[each[0]] > 1]
     services = [name for name in dict.fromkeys(names) if scope.covers(name, scope.since_ms)]
-    searched = 0
+    new_versions: dict[str, set[str]] = {}
+    from_ms: dict[str, int] = {}
     for name in services[: limits.CHANGES_SERVICES_MAX]:
+        own = new_versions[name] = {version for service, version in new if service == name}
+        # Calls cannot move before a second version appears.
+        began_ms = min(first_ms[name, e] for e in own) if 0 < len(own) >= counts[name] - 1 else 0
+        from_ms[name] = max(scope.since_ms, began_ms - _LEAD_MS)
+    range_of = {name: bisect_left(_RANGES_MS, scope.until_ms - ms) for name, ms in from_ms.items()}
+    read: dict[str, list[VersionStep]] = {}
+    searched = 0
+    for name, own in new_versions.items():
         if len(found) >= limit:
             break
         searched += 1
-        own = {version for each, version in new if each == name}
-        # Calls cannot move before a second version appears.
-        began_ms = min(first_ms[name, e] for e in own) if 0 < len(own) >= counts[name] - 1 else 0
-        steps = await steps_in(name, max(scope.since_ms, began_ms - _LEAD_MS), scope.until_ms)
+        if name not in read:
+            alike = [other for other in range_of if range_of[other] == range_of[name]]
+            read |= await steps_in(alike, min(from_ms[other] for other in alike), scope.until_ms)
+        steps = [step for step in read[name] if step.end_ms > from_ms[name]]
         if steps and (step_ms := steps[0].end_ms - steps[0].start_ms) > _FINE_STEP_MS:
-            steps = await _refined(partial(steps_in, name), steps, step_ms)
+            steps = await _refined(name, steps_in, steps, step_ms)
         key = ServiceKey(scope.namespace, DEFAULT_GROUP, name)
         # Newest first, which decides the order of two moves in the same step.
         found += [_moved(key, each, scope.until_ms) for each in moves(steps, own)][::-1]
@@ -326,7 +342,10 @@ async def from_calls(
 
 
 async def _refined(
-    read: Callable[[int, int], Awaitable[list[VersionStep]]], steps: list[VersionStep], step_ms: int
+    name: str,
+    read: Callable[[list[str], int, int], Awaitable[dict[str, list[VersionStep]]]],
+    steps: list[VersionStep],
+    step_ms: int,
 ) -> list[VersionStep]:
     """Replace the long steps around the latest turning points by short ones, with one query."""
     turns = turning_points(steps)
@@ -335,7 +354,7 @@ async def _refined(
     until_ms = min(last_ms + max(step_ms, _LOOKED_BACK_MS), steps[-1].end_ms)
     recent = [each - step_ms for each in turns if each - step_ms >= until_ms - _FINE_RANGE_MS]
     since_ms = min([*recent, last_ms])
-    fine = await read(since_ms, until_ms)
+    fine = (await read([name], since_ms, until_ms))[name]
     if not fine or fine[0].end_ms - fine[0].start_ms >= step_ms:
         return steps
     return sorted([*fine, *(each for each in steps if not since_ms <= each.start_ms < until_ms)])

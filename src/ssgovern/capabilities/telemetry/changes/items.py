@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterable, Iterator
+from heapq import heappush, heappushpop
 from itertools import islice
 from typing import Annotated
 
@@ -65,10 +66,16 @@ async def changes_here(registry: RegistryService, scan: ItemScan) -> SystemChang
     hiding += _is_written_by_dubbo, lambda key, _version: key.group == NAMESPACES_GROUP
     versions = _versions_since(items, scan.since_ms)
     found = []
+    # One more than the list has room for. Items are in order, so an older one ends the search.
+    newest_ms: list[int] = []
     for count, (item, version) in enumerate(islice(versions, limits.CHANGES_VERSIONS_MAX)):
+        if len(newest_ms) > scan.limit and item.published_at_ms <= newest_ms[0]:
+            break
         key = item.key._replace(group=split_group(item.key.group)[1])
         if version.published_at_ms < scan.until_ms and not any(e(key, version) for e in hiding):
             found.append((key, item, version))
+            push = heappushpop if len(newest_ms) > scan.limit else heappush
+            push(newest_ms, version.published_at_ms)
         if count % _SLICE == 0:
             await asyncio.sleep(0)
     found.sort(key=lambda each: -each[2].published_at_ms)

@@ -232,9 +232,10 @@ class SharedItems(NamedTuple):
         """
         if change.service:
             return change
-        named = [e for e in self.services if change.item.startswith((f"{e}.", f"{e}-"))]
+        prefixes = (change.item[:end] for end, mark in enumerate(change.item) if mark in ".-")
+        named = [prefix for prefix in prefixes if prefix in self.services]
         readers = self.readers.get(ServiceKey(change.namespace, change.group, change.item), ())
-        found = sorted({*readers, *sorted(named, key=len)[-1:]})
+        found = sorted({*readers, *named[-1:]})
         return change.model_copy(update={"readers": found[:_CALLEES_MAX]})
 
 

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterator, Sequence
 from itertools import pairwise
 from typing import Literal, NamedTuple
 
-from ssgovern.capabilities.telemetry.answers import CallSeriesList
+from ssgovern.capabilities.telemetry.answers import OutcomeList
 
 _PAUSE_MS_MIN = 30_000
 _MISSED_CALLS_MIN = 15
@@ -35,13 +35,13 @@ class VersionMove(NamedTuple):
     left: str = ""
 
 
-def steps_of(answer: CallSeriesList) -> list[VersionStep]:
-    """Return the steps of all versions, oldest first. Calls without a version are left out."""
-    return sorted(
-        VersionStep(point.time_ms, point.time_ms + answer.step_ms, each.name, point.calls)
-        for each in answer.series
-        for point in (each.points if each.name else ())
-    )
+def steps_of(answer: OutcomeList) -> dict[str, list[VersionStep]]:
+    """Return the steps of each service's versions, oldest first."""
+    steps: dict[str, list[VersionStep]] = {}
+    for time_ms, service, version, calls, _ in sorted(answer.outcomes):
+        step = VersionStep(time_ms, time_ms + answer.step_ms, version, calls)
+        steps.setdefault(service, []).append(step)
+    return steps
 
 
 def turning_points(steps: Sequence[VersionStep]) -> list[int]:
