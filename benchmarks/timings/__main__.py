@@ -25,6 +25,7 @@ import ssgovern
 from benchmarks.company.history import write_history
 from benchmarks.company.servers import BUILT, RELEASES, installed_release
 from benchmarks.harness.contender import Place
+from benchmarks.harness.cpu import no_full_collections
 from benchmarks.timings import report
 from benchmarks.timings.measuring import Timing, idle_share, timed
 from benchmarks.timings.report import CHECKOUT, Case
@@ -53,20 +54,23 @@ async def _run_steps(
     samples: Mapping[str, Sample], steps: Sequence[Step], runs: int
 ) -> dict[Case, Timing]:
     """Run the steps in rounds. The releases take turns, so they meet the same noise."""
+    first = [step for step in steps if step.name == FIRST_PAGE]
+    for sample in () if first else samples.values():
+        # No other step may pay for being the first page.
+        (await sample.http.get("/services")).raise_for_status()
     idle = {release: await idle_share(sample) for release, sample in samples.items()}
     best: dict[Case, Timing] = {}
-    ended_s: dict[Case, float] = {}
+    fresh_at_s: dict[tuple[str, str], float] = {}
     repeated = [step for step in steps if step.name != FIRST_PAGE and not step.adds_data]
-    first = [step for step in steps if step.name == FIRST_PAGE]
     for step in (*first, *repeated * runs, *(step for step in steps if step.adds_data)):
         for release, sample in samples.items():
             case = Case(step.name, len(sample.company.services), release)
             if (earlier := best.get(case)) and earlier.cpu_s > _LONG_S and not earlier.fault:
                 continue
-            if earlier and step.entry_point.kind == "page":
-                await asyncio.sleep(ended_s[case] + _PAGE_CACHE_S - time.monotonic())
+            await asyncio.sleep(fresh_at_s.get((step.path, release), 0) - time.monotonic())
             timing = await timed(sample, step, idle[release])
-            ended_s[case] = time.monotonic()
+            if step.entry_point.kind == "page":
+                fresh_at_s[step.path, release] = time.monotonic() + _PAGE_CACHE_S
             best[case] = min(timing, earlier or timing, key=lambda t: (bool(t.fault), t.cpu_s))
             print(*case, f"{1000 * timing.cpu_s:.0f} ms", timing.fault, file=sys.stderr)
             if timing.node_s > _LONG_S / 2:
@@ -125,7 +129,8 @@ def main() -> int:
     for size in asked.sizes:
         targeted = [step for step in steps if TARGETS.get(step.name, {}).get("services") == size]
         if chosen := targeted if asked.targets else steps:
-            timings |= asyncio.run(_measure(size, chosen, releases, asked))
+            with no_full_collections():
+                timings |= asyncio.run(_measure(size, chosen, releases, asked))
     if not timings:
         sys.exit("no step matches")
     print(*report.ranking(timings), "", *report.too_steep(timings), sep="\n")

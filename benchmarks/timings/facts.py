@@ -305,7 +305,7 @@ async def data_dir(sample: Sample, _name: str) -> str:
     """The data directory of a stopped node."""
     if not (folder := sample.directory / "stopped").exists():
         file = sample.directory / await backup(sample, "")
-        restore = "restore", str(file), "--data-dir", str(folder)
+        restore = "restore", str(file), "--data-dir", str(folder), "--revive-credentials"
         (await sample.installation.command(*restore)).check_returncode()
     return folder.name
 

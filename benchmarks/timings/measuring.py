@@ -84,16 +84,18 @@ def _filled(value: Any, facts: dict[str, object]) -> Any:
             return {key: _filled(inner, facts) for key, inner in value.items()}
         case list():
             return [_filled(inner, facts) for inner in value]
-    return value
+        case _:
+            return value
 
 
 def _run_command(sample: Sample, argv: list[str], step: Step) -> tuple[float, str]:
-    with (log := sample.directory / "output.txt").open("wb") as output:
+    (typed := sample.directory / "input.txt").write_text(step.stdin)
+    with typed.open("rb") as stdin, (log := sample.directory / "output.txt").open("wb") as output:
         process = subprocess.Popen(
             argv,
             cwd=sample.directory,
             env=sample.environment,
-            stdin=subprocess.DEVNULL,
+            stdin=stdin,
             stdout=output,
             stderr=output,
         )
@@ -110,10 +112,9 @@ def _run_command(sample: Sample, argv: list[str], step: Step) -> tuple[float, st
 async def _request(sample: Sample, step: Step, facts: dict[str, object]) -> tuple[float, str]:
     """Send a step's request. A page that lacks its data is requested again."""
     method, is_page = step.entry_point.method, step.entry_point.kind == "page"
-    place = "params" if method == "GET" else "data" if is_page else "json"
-    fields: dict[str, Any] = {place: _filled(step.fields, facts) or None}
-    if step.entry_point.has_body and not step.fields:
-        fields = {"json": {}}
+    fields: dict[str, Any] = {"params": _filled(step.query, facts)}
+    if method != "GET" and (is_page or step.entry_point.has_body):
+        fields["data" if is_page else "json"] = _filled(step.body, facts)
     headers = _filled(step.headers, facts) | {"x-ss-govern-console": "1"}
     path = _filled(step.path, facts)
     async with asyncio.timeout(WAIT_S_MAX):

@@ -191,7 +191,7 @@ async def _run_client(
 async def _send_records(sample: Sample, monitored: SampleCompany, port: int) -> None:
     """Send a trace and a log line of each service for every five minutes of the last hour."""
     now_s = time.time()
-    agents = Agents(monitored, now_s - 3_600)
+    agents = await asyncio.to_thread(Agents, monitored, now_s - 3_600)
     senders = agents.programs[::INSTANCES_PER_SERVICE]
 
     async def send(signal: str, body: bytes) -> None:

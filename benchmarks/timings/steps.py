@@ -26,9 +26,10 @@ class Step:
     name: str
     entry_point: EntryPoint
     arguments: str = ""
+    stdin: str = ""
     path: str = ""
-    fields: Mapping[str, Any] = field(default_factory=dict)
-    """The query of a GET, and otherwise the body."""
+    query: Mapping[str, Any] = field(default_factory=dict)
+    body: Mapping[str, Any] = field(default_factory=dict)
     headers: Mapping[str, str] = field(default_factory=dict)
     may_exit_1: bool = False
     """Whether the command reports its findings with that exit code."""
@@ -38,7 +39,7 @@ class Step:
     @property
     def facts(self) -> list[str]:
         """The names of the facts that the step needs."""
-        text = f"{self.arguments} {self.path} {self.fields} {self.headers}"
+        text = f"{self.arguments} {self.path} {self.query} {self.body} {self.headers}"
         return list(dict.fromkeys(PLACEHOLDER.findall(text)))
 
 
@@ -58,9 +59,10 @@ def _step(name: str, point: EntryPoint) -> Step:
         derived = Step(name, point, " ".join(map(_argument, point.required)))
         return replace(derived, **({"arguments": entry} if isinstance(entry, str) else entry))
     fields = {required: f"{{{required}}}" for required in point.required} | entry
-    headers = fields.pop("headers", {})
+    headers, query = fields.pop("headers", {}), fields.pop("query", {})
     path = PLACEHOLDER.sub(lambda found: str(fields.pop(found[1], found[0])), point.path)
-    return Step(name, point, path=path, fields=fields, headers=headers)
+    query, body = (fields, {}) if point.method == "GET" else (query, fields)
+    return Step(name, point, path=path, query=query, body=body, headers=headers)
 
 
 def _argument(required: str) -> str:
