@@ -63,6 +63,8 @@ def moves(steps: Sequence[VersionStep], new: Collection[str]) -> Iterator[Versio
         for last, following in pairwise([*[None] * (version not in new), *own, None]):
             since_ms = last.end_ms if last else 0
             until_ms = following.start_ms if following else steps[-1].end_ms
+            if since_ms == until_ms:
+                continue
             pause = older[bisect_left(older, (since_ms,)) : bisect_left(older, (until_ms,))]
             missed = min(calls, sum(each.calls for each in pause) * calls / max(1, all_calls))
             if missed < _MISSED_CALLS_MIN or pause[-1].end_ms - since_ms < _PAUSE_MS_MIN:
