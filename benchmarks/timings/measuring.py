@@ -1,7 +1,9 @@
 """Runs one step, and measures the CPU time of the command and of the node with its collector."""
 
 import asyncio
+import html
 import os
+import re
 import shlex
 import signal
 import subprocess
@@ -11,14 +13,15 @@ from typing import Any, NamedTuple
 
 import httpx
 
-from benchmarks.company.servers import COMMAND, WAIT_S_MAX
+from benchmarks.company.servers import COMMAND
 from benchmarks.timings.facts import facts_for
 from benchmarks.timings.sample import Sample
 from benchmarks.timings.steps import PLACEHOLDER, Step
 from ssgovern.errors import SsGovernError
 from ssgovern.server.api.http.console.query_cache import STILL_WAITING
 
-_INCOMPLETE = "did not answer in time"
+_INCOMPLETE = (STILL_WAITING, "did not answer in time")
+_LIVE = re.compile('data-live="([^"]+)"')
 _COMMAND_S_MAX = 1_800.0
 _IDLE_WINDOW_S, _IDLE_WINDOWS_MAX = 1.0, 20
 
@@ -110,19 +113,26 @@ def _run_command(sample: Sample, argv: list[str], step: Step) -> tuple[float, st
 
 
 async def _request(sample: Sample, step: Step, facts: dict[str, object]) -> tuple[float, str]:
-    """Send a step's request. A page that lacks its data is requested again."""
+    """Send a step's request. A page that lacks its data is completed as in a browser."""
     method, is_page = step.entry_point.method, step.entry_point.kind == "page"
     fields: dict[str, Any] = {"params": _filled(step.query, facts)}
     if method != "GET" and (is_page or step.entry_point.has_body):
         fields["data" if is_page else "json"] = _filled(step.body, facts)
     headers = _filled(step.headers, facts) | {"x-ss-govern-console": "1"}
     path = _filled(step.path, facts)
-    async with asyncio.timeout(WAIT_S_MAX):
-        while True:
-            response = await sample.http.request(method, path, headers=headers, **fields)
-            if not (is_page and STILL_WAITING in response.text):
-                break
-            await asyncio.sleep(0.5)
+    response = await sample.http.request(method, path, headers=headers, **fields)
     if response.is_error:
         return 0, f"status {response.status_code}: {response.text[:300]}"
-    return 0, _INCOMPLETE if _INCOMPLETE in response.text else ""
+    text = response.text
+    if is_page and STILL_WAITING in text and (live := _LIVE.search(text)):
+        text = await _first_update(sample, html.unescape(live[1]))
+    return 0, next((words for words in _INCOMPLETE if words in text), "")
+
+
+async def _first_update(sample: Sample, url: str) -> str:
+    """Return the first changes that a page's stream sends, which have the data that it lacked."""
+    async with sample.http.stream("GET", url) as response:
+        async for line in response.aiter_lines():
+            if line.startswith("data:") and '"pieces"' in line:
+                return line
+    return STILL_WAITING
