@@ -121,7 +121,7 @@ async def _request(sample: Sample, step: Step, facts: dict[str, object]) -> tupl
     headers = _filled(step.headers, facts) | {"x-ss-govern-console": "1"}
     path = _filled(step.path, facts)
     response = await sample.http.request(method, path, headers=headers, **fields)
-    if response.is_error:
+    if response.is_error and not (step.may_exceed_limit and "limit_exceeded" in response.text):
         return 0, f"status {response.status_code}: {response.text[:300]}"
     text = response.text
     if is_page and STILL_WAITING in text and (live := _LIVE.search(text)):

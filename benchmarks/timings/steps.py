@@ -33,6 +33,8 @@ class Step:
     headers: Mapping[str, str] = field(default_factory=dict)
     may_exit_1: bool = False
     """Whether the command reports its findings with that exit code."""
+    may_exceed_limit: bool = False
+    """Whether the node refuses the request for a large sample, by a documented limit."""
     adds_data: bool = False
     """Whether it enlarges the sample, so that it must run last and only once."""
 
@@ -59,10 +61,11 @@ def _step(name: str, point: EntryPoint) -> Step:
         derived = Step(name, point, " ".join(map(_argument, point.required)))
         return replace(derived, **({"arguments": entry} if isinstance(entry, str) else entry))
     fields = {required: f"{{{required}}}" for required in point.required} | entry
-    headers, query = fields.pop("headers", {}), fields.pop("query", {})
+    options = {key: fields.pop(key) for key in ("headers", "may_exceed_limit") if key in fields}
+    query = fields.pop("query", {})
     path = PLACEHOLDER.sub(lambda found: str(fields.pop(found[1], found[0])), point.path)
     query, body = (fields, {}) if point.method == "GET" else (query, fields)
-    return Step(name, point, path=path, query=query, body=body, headers=headers)
+    return Step(name, point, path=path, query=query, body=body, **options)
 
 
 def _argument(required: str) -> str:
