@@ -158,7 +158,7 @@ def _arguments() -> argparse.Namespace:
         "--nacos-jar",
         type=Path,
         metavar="FILE",
-        help="the peer of nacos-calls: nacos-server.jar from a release of Nacos 2",
+        help="the peer of nacos-calls: nacos-server.jar from a release of Nacos 2 or 3",
     )
     arguments = parser.parse_args()
     names = {s.title: {case.name for case in s.cases} for s in sections}

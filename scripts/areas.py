@@ -46,12 +46,12 @@ AREAS = {
     "bridges": "migrate|kubernetes|sites",
     "simulator": "sim",
     "packaging": "install|image|release.py|extras|extension|new_registry|tutorials|unit/test_"
-    "|figures",
+    "|figures|timings",
 }
 _WHOLE_SYSTEMS = re.compile("company_faults|stock_|tls_recipes|upgrade")
 _UNTESTED = re.compile(
     r"tests/(unit|sim|scenarios|property|conformance|typed)/|tests/compat/causes"
-    r"|simulator/|benchmarks/figures/|docs/(design|contributing)/|\.github/"
+    r"|simulator/|benchmarks/(figures|timings)/|docs/(design|contributing)/|\.github/"
     r"|docs/(en|zh)/reference/maturity\.md|scripts/areas\.py"
     r"|(ARCHITECTURE|CHANGELOG|CONTRIBUTING|GLOSSARY|SECURITY)\.md"
 )

@@ -26,6 +26,7 @@ RNACOS, RNACOS_VERSION = "r-nacos", "0.8.8"
 _RNACOS_ROOT = BUILT / f"rnacos-{RNACOS_VERSION}"
 _STARTED = "Nacos started successfully"
 """Nacos opens its gRPC port early, and refuses requests until it has printed this."""
+_API_STARTED = "Nacos Server API started successfully"
 _USER_CACHE_S = 16.0
 
 
@@ -33,7 +34,10 @@ def _nacos(place: Place, jar: Path, port: int, settings: Mapping[str, object]) -
     opened = ("java.lang", "java.lang.reflect", "java.util")
     argv = ["java", "-Xms2g", "-Xmx2g", *(f"--add-opens=java.base/{e}=ALL-UNNAMED" for e in opened)]
     argv += [f"-D{each}.home={place.directory}" for each in ("nacos", "user")]
-    argv += [f"-Dnacos.server.ip={HOST}", "-Ddb.pool.config.connectionTimeout=60000"]
+    argv += [f"-Dnacos.server.ip={HOST}", f"-Dnacos.remote.grpc.listen.ip={HOST}"]
+    argv += ["-Ddb.pool.config.connectionTimeout=60000"]
+    # Nacos 3 has another name for its port, and would also start a console.
+    argv += [f"-Dnacos.server.main.port={port}", "-Dnacos.deployment.type=server"]
     argv += [f"-D{name}={value}" for name, value in settings.items()]
     argv += ["-jar", str(jar.resolve()), f"--server.port={port}", f"--server.address={HOST}"]
     (place.directory / "conf").mkdir(parents=True, exist_ok=True)
@@ -42,13 +46,26 @@ def _nacos(place: Place, jar: Path, port: int, settings: Mapping[str, object]) -
 
 @asynccontextmanager
 async def nacos_server(place: Place, jar: Path) -> AsyncIterator[Installation]:
-    """Run `nacos-server.jar` of Nacos 2 standalone, without access control."""
+    """Run `nacos-server.jar` of Nacos 2 or 3 standalone, and let clients in without a login."""
     # Its embedded database fails concurrent inserts while it allocates ids.
     settings = {"nacos.standalone": "true", "derby.language.sequence.preallocator": 1_000_000}
+    settings |= {"nacos.core.auth.enabled": "false", **_keys()}
     server = _nacos(place.member(1), jar, port_pair(), settings)
     async with serving(Installation(place.directory, [server])) as running:
-        await server.until_logged(_STARTED)
+        is_2 = nacos_version(jar).startswith("Nacos 2")
+        await server.until_logged(_STARTED if is_2 else _API_STARTED)
         yield running
+
+
+def _keys() -> dict[str, str]:
+    """Return the keys without which Nacos 3, or Nacos 2 with logins, does not start."""
+    token_key = os.urandom(32).hex()
+    return {
+        "nacos.core.auth.server.identity.key": "identity",
+        "nacos.core.auth.server.identity.value": os.urandom(8).hex(),
+        "nacos.core.auth.plugin.nacos.token.secret.key": token_key,
+        "nacos.plugin.auth.nacos.token.secret.key": token_key,  # its name in Nacos 3.3
+    }
 
 
 def cluster_settings(ports: list[int], database_port: int) -> dict[str, str]:
@@ -67,9 +84,7 @@ def cluster_settings(ports: list[int], database_port: int) -> dict[str, str]:
         "db.password.0": "any",
         "nacos.core.auth.enabled": "true",
         "nacos.core.auth.caching.enabled": "true",
-        "nacos.core.auth.server.identity.key": "identity",
-        "nacos.core.auth.server.identity.value": os.urandom(8).hex(),
-        "nacos.core.auth.plugin.nacos.token.secret.key": os.urandom(32).hex(),
+        **_keys(),
     }
 
 

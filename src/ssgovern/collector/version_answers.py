@@ -40,7 +40,8 @@ def outcome_fields(calls: MergedCalls, query: OutcomesQuery) -> dict[str, Any]:
     """Return the fields of an `OutcomeList`."""
     tallies = counted_once(calls.tallies, calls.step_s, query)
     rows = grouped(tallies, lambda each: (1000 * each.time_s, each.callee, each.group)).items()
-    return {"outcomes": [(*key, calls_in(some), sum(e.errors for e in some)) for key, some in rows]}
+    outcomes = [(*key, calls_in(some), sum(e.errors for e in some)) for key, some in rows]
+    return {"outcomes": outcomes, "step_ms": 1000 * calls.step_s}
 
 
 def _of_interval(tallies: Sequence[RouteTally]) -> Iterator[RouteCount]:

@@ -239,6 +239,7 @@ class OutcomeList(TelemetryAnswer):
     outcomes: list[tuple[int, str, str, int, int]] = Field(
         description="time_ms, service, version, calls and failed calls"
     )
+    step_ms: int = 0
 
 
 # --- spans and logs ------------------------------------------------------------------------

@@ -216,7 +216,10 @@ class OutcomesQuery(CallsQuery[answers.OutcomeList]):
     kind = "outcomes"
     answer = answers.OutcomeList
 
-    points: int = Field(default=100, ge=1, le=100, description="roughly the most points")
+    points: int = Field(
+        default=100, ge=0, le=1_000, description="roughly the most points; 0: only first calls"
+    )
+    by: Literal["", "version"] = Field(default="", description="version: retried attempts count")
     is_versioned: bool = Field(default=False, description="only the counts that name a version")
 
     def model_post_init(self, _context: object, /) -> None:
