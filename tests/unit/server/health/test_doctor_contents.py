@@ -111,10 +111,9 @@ def test_gateways(
     kind: str, rejections: list[str], expected: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Only entries need a follower, and every follower must obey."""
-    listed = [Canned(name=DocumentName("pay", kind))]
+    listed = [Canned(name=DocumentName("pay", kind), document=None, is_of_rollout=True)]
     monkeypatch.setattr(RuleStore, "listed", AsyncMock(return_value=listed))
-    monkeypatch.setattr(RuleStore, "get", AsyncMock(return_value=Canned(compiled=b"")))
-    monkeypatch.setattr(rules, "unenforced", AsyncMock(return_value=[]))
+    monkeypatch.setattr(RuleStore, "read", AsyncMock(return_value=listed))
     registry = Mock()
     registry.services = AsyncMock(return_value=[])
     registry.configuration.groups = AsyncMock(return_value=["default"])
