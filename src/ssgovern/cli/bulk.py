@@ -16,7 +16,7 @@ import click
 from ssgovern.cli.output import counted
 from ssgovern.cli.progress import ProgressLine
 from ssgovern.runtime.concurrency import BULK_REQUESTS, for_each
-from ssgovern.sdk.configuration.hazards import in_safe_order
+from ssgovern.sdk.configuration.hazards import in_safe_order, refusal_of
 
 _BATCH = 4 * BULK_REQUESTS
 
@@ -59,7 +59,8 @@ async def make_changes[T](
 ) -> None:
     """Make changes, and call `on_made` for each confirmed one, also after a failure.
 
-    `before` is called for each batch of changes, before any of them is made.
+    `before` is called for each batch of changes, before any of them is made. A change that is
+    refused as harmful is tried again after all others.
     """
     progress, made = ProgressLine(sys.stderr), set[int]()
 
@@ -67,16 +68,25 @@ async def make_changes[T](
         await make(changes[index])
         made.add(index)
 
+    async def make_in_turn(subject: Sequence[int]) -> None:
+        for index in subject:
+            await refusal_of(make_one(index))
+
+    async def make_postponed(index: int) -> None:
+        await make(changes[index])
+        on_made(changes[index])
+
     for subjects in _batches([*map(ordering_of, changes)]):
         batch = sorted(index for subject in subjects for index in subject)
         if before is not None:
             await before([changes[index] for index in batch])
         try:
             with progress.showing(f"changing: {len(made):,} of {len(changes):,}"):
-                await for_each(subjects, lambda subject: in_safe_order(subject, make_one))
+                await for_each(subjects, make_in_turn)
         finally:
             for index in filter(made.__contains__, batch):
                 on_made(changes[index])
+    await in_safe_order((it for it in range(len(changes)) if it not in made), make_postponed)
 
 
 @contextmanager

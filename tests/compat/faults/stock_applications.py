@@ -24,7 +24,7 @@ PAGE_OF_SETTINGS = {
 }
 _JAVA = "java -Xmx256m -XX:+UseSerialGC -XX:TieredStopAtLevel=1"
 _FOR_SEATA_1 = "--add-opens=java.base/java.lang=ALL-UNNAMED"
-_OF_RELEASES = {"full090": "ssgovern.mode=full\n"}
+_OF_RELEASES = {"full090": "ssgovern.mode=full\n", "starter090": "ssgovern.group=shop\n"}
 """What a released starter needs besides the manual's settings."""
 
 

@@ -5,7 +5,7 @@ import asyncio
 import pytest
 
 from ssgovern.cli.bulk import Ordering, in_batches, make_changes, reporting_stop
-from ssgovern.errors import UnavailableError
+from ssgovern.errors import InvalidArgumentError, UnavailableError
 from ssgovern.runtime.concurrency import BULK_REQUESTS, for_each
 
 
@@ -57,6 +57,19 @@ def test_stages_and_the_changes_of_one_subject_take_turns():
     asyncio.run(make_changes(range(5), lambda it: Ordering(*changes[it]), make, reported.append))
     assert " ".join(events) == "+0 +1 -1 -0 +2 +3 -3 -2 +4 -4"
     assert reported == [0, 1, 2, 3, 4]
+
+
+def test_a_harmful_change_is_tried_again_after_later_stages():
+    made = []
+
+    async def make(name):
+        if name == "never" or (name == "guard" and "deletion" not in made):
+            raise InvalidArgumentError(name, hazards="open-entry")
+
+    changes = ["never", "guard", "deletion"]
+    with pytest.raises(InvalidArgumentError, match="never"):
+        asyncio.run(make_changes(changes, lambda it: Ordering(it, it), make, made.append))
+    assert made == ["deletion", "guard"]
 
 
 @pytest.mark.parametrize("error", [UnavailableError("gone"), asyncio.CancelledError()])

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Collection, Iterable
 from enum import Enum
 
-from ssgovern.errors import InvalidArgumentError, SsGovernError
+from ssgovern.errors import InvalidArgumentError
 from ssgovern.sdk.configuration.values import ChangeWarning
 
 _NAMED_MAX = 5
@@ -82,18 +82,22 @@ def refuse_unless_accepted(code: str, message: str, accepted: Collection[str]) -
     check_accepted([ChangeWarning(code, message, needs_acceptance=True)], accepted)
 
 
+async def refusal_of(change: Awaitable[object]) -> InvalidArgumentError | None:
+    """Make a change. Return its error if it is refused as harmful, and raise any other."""
+    try:
+        await change
+    except InvalidArgumentError as error:
+        if "hazards" not in error.fields:
+            raise
+        return error
+    return None
+
+
 async def in_safe_order[T](changes: Iterable[T], make: Callable[[T], Awaitable[object]]) -> None:
     """Make changes one by one, postponing each that is harmful only until the others are made."""
     pending = [*changes]
     while pending:
-        refused: list[tuple[T, SsGovernError]] = []
-        for change in pending:
-            try:
-                await make(change)
-            except InvalidArgumentError as error:
-                if "hazards" not in error.fields:
-                    raise
-                refused.append((change, error))
+        refused = [(it, error) for it in pending if (error := await refusal_of(make(it)))]
         if len(refused) == len(pending):
             raise refused[0][1]
         pending = [change for change, _ in refused]

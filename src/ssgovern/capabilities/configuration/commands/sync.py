@@ -141,9 +141,9 @@ def changes(
 
 
 def _ordering_of(change: PlannedChange) -> Ordering:
-    """Schemas come first and deletions last, and each rule waits for the changes before it."""
-    rule = change.name if claim_on(change.name) else ""
-    return Ordering((change.name.endswith(SCHEMA), change.wanted is None, rule), change.name)
+    """Schemas come first and deletions last. Rules can affect each other, so they take turns."""
+    subject = None if claim_on(change.name) else change.name
+    return Ordering((change.name.endswith(SCHEMA), change.wanted is None), subject)
 
 
 class _Preview(NamedTuple):
@@ -244,13 +244,13 @@ class ItemSync:
         versions: dict[str, ConfigVersion] = {}
 
         async def show(batch: Sequence[PlannedChange]) -> None:
-            contents.clear()
             for change, previewed in zip(batch, await for_each(batch, preview), strict=True):
                 self._show(group, change, previewed)
                 contents[change.name] = previewed.content
 
         async def publish(change: PlannedChange) -> None:
             versions[change.name] = await self._publish(group, change, contents[change.name])
+            del contents[change.name]
 
         def on_made(change: PlannedChange) -> None:
             made = versions.pop(change.name)
