@@ -109,7 +109,7 @@ ALL = (
     Application("full3", "reference/client-faults", "full"),
     Application("full4", "reference/client-faults", "full"),
     # The released starter: with its defaults beside Sentinel, and alone.
-    Application("starter090", "nacos", "alibaba starter", "shop"),
+    Application("starter090", "nacos", "alibaba sentinel starter", "shop"),
     Application("full090", "reference/client-faults", "full"),
 )
 
