@@ -90,13 +90,13 @@ def test_new_instances_are_pushed_and_confirmed(spring):
         with recording(spring.http_port) as balancer:
             program = cart(spring, balancer.address, main="Clients")
             assert get(program.port, "/template/stock")[0] == 200
-            [first] = registry.get("stock")
+            first, _ = registry.get("stock")
             wanted = balancer.heartbeats + 12
             wait_until(lambda: balancer.heartbeats >= wanted, seconds=START_S)
             added = [registry.register("stock", host="127.0.0.1", port=port) for port in (1, 2, 3)]
             wait_until(lambda: any("applied_ago_ms" in it.request for it in balancer.of("all")))
             for registration in added:
-                assert registry.drain("stock", registration.id, timeout=START_S).complete
+                assert registry.drain("stock", registration.instance.id, timeout=START_S).complete
             assert [get(program.port, "/template/stock")[0] for _ in range(8)] == [200] * 8
             assert first in registry.get("stock")
             assert "do not fit" not in program.stop()

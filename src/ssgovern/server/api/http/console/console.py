@@ -240,7 +240,9 @@ class Console:
             scope["method"], raw_path, {}, query, headers, renderer, receive, scope, self._queries
         )
         is_live = raw_path.startswith("/live/")
-        if not raw_path.startswith(_OPEN) and self._site.pages.find(raw_path) is None:
+        # A starting node could only show an error, so it uses the time to compile.
+        is_prompt = self._site.pages.find(raw_path) is not None and not self._backend.not_ready()
+        if not (is_prompt or raw_path.startswith(_OPEN)):
             await compile_templates(self._site.worker_queue, self._compiling)
         try:
             if self._gate is not None and not raw_path.startswith(_OPEN):

@@ -62,7 +62,10 @@ final class Attempt {
     this.error = error;
     isOpen = false;
     upstream.inFlight.decrementAndGet();
-    upstream.hasTimedOut = "timeout".equals(error);
+    // A late success does not end an ejection, so it must not hide the cause either.
+    if (error != null || status >= 500) {
+      upstream.hasTimedOut = "timeout".equals(error);
+    }
     if (status >= 500 || status == 429 || error != null && !"timeout".equals(error)) {
       upstream.distrust = Upstream.REFUSAL_MEMORY;
     } else if (error == null) {

@@ -13,7 +13,7 @@ final class Upstream {
   /** Counts down after each refused or failed attempt. It is an estimate, so races do no harm. */
   volatile int distrust;
 
-  /** Whether the last attempt was accepted, and then got no answer in time. */
+  /** Whether the last failed attempt was accepted, and then got no answer in time. */
   volatile boolean hasTimedOut;
 
   /** The end of the Retry-After that came with the instance's last 503. */
