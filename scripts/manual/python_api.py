@@ -17,6 +17,7 @@ _TOPICS = {
     "Configuration": ("ssgovern.sdk.configuration",),
     "Calls": ("ssgovern.sdk.calls", "ssgovern.sdk.hooks", "ssgovern.sdk.telemetry"),
     "Transactions": ("ssgovern.sdk.transactions",),
+    "Leader election": ("ssgovern.sdk.election",),
     "Results": ("ssgovern.sdk.client",),
     "Errors": ("ssgovern.errors",),
 }
