@@ -66,6 +66,7 @@ class _Stream(ProgramStream):
     __slots__ = (
         "_checked_ms",
         "_context",
+        "_has_doubt",
         "_is_woken",
         "_number",
         "_open_requests",
@@ -101,7 +102,8 @@ class _Stream(ProgramStream):
         self._number: int | None = None
         """That of the open poll."""
         self._reporting: bytes | None = None
-        self._is_woken = False
+        self._is_woken = self._has_doubt = False
+        """A program has doubt if the last response lacked its items or its lease's renewal."""
         self._pushes = self._open_requests = 0
         self._responses: list[bytes] = []
         """Those to other requests, while the program is behind with reading."""
@@ -280,7 +282,7 @@ class _Stream(ProgramStream):
             or now_ms - lease.renewed_s * 1000.0 > _LATE_RENEWAL * self.renewal_ms
         ):
             return True
-        return poll.lacks_items or poll.reporting() != self._reporting
+        return self._has_doubt or poll.lacks_items or poll.reporting() != self._reporting
 
     def _wait_for[T](
         self, step: Callable[[Poll, T], Awaitable[None]], poll: Poll, argument: T
@@ -296,6 +298,8 @@ class _Stream(ProgramStream):
         self._waiting = self._programs.start(wait())
 
     def _respond(self, changes: Changes) -> None:
+        is_unrenewed = self.lease is not None and changes.lease_age_ms is None
+        self._has_doubt = is_unrenewed or changes.items_problem is not None
         self._socket.send(_response(self._number, 200, changes.encoded()))
         self._end_poll()
 
