@@ -15,6 +15,7 @@ import subprocess
 import sys
 import tempfile
 import threading
+import time
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from multiprocessing.connection import Connection, wait
@@ -25,6 +26,8 @@ from ssgovern.cli import main
 from ssgovern.cli.app import _commands
 
 EXIT_S_MAX = 120.0
+CLOCK_SHIFT = "TEST_CLOCK_SHIFT_S"
+"""The variable with the seconds that a fork adds to its wall clock."""
 
 _FORKS = multiprocessing.get_context("forkserver")
 _FORKS.set_forkserver_preload(
@@ -113,6 +116,8 @@ def _run(
     os.environ.clear()
     os.environ.update(env)
     os.chdir(cwd)
+    if CLOCK_SHIFT in env:
+        _shift_clock(int(env[CLOCK_SHIFT]))
     for number, stream in enumerate(streams):
         os.dup2(stream.fileno(), number)
         stream.close()
@@ -122,3 +127,9 @@ def _run(
     sys.stderr = os.fdopen(2, "w", buffering=1, errors="backslashreplace", closefd=False)
     sys.argv = [main.__file__, *arguments]
     main.main()
+
+
+def _shift_clock(shift_s: int) -> None:
+    real_ns = time.time_ns
+    time.time_ns = lambda: real_ns() + shift_s * 10**9
+    time.time = lambda: time.time_ns() / 1e9

@@ -5,15 +5,16 @@ from __future__ import annotations
 import asyncio
 import json
 import signal
+import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 from support.archives import extract
 from support.clusters import Cluster, is_whole, until_status
-from support.forked import run_forked
+from support.forked import CLOCK_SHIFT, run_forked
 from support.ports import fixed_ports, free_port
 from support.processes import NodeProcess
 from support.transacting import coordinator_of, working
@@ -31,6 +32,8 @@ PORTS = (17690, 17692, 17694)
 VERSIONS = sorted(path.name for path in FORMATS.iterdir() if path.is_dir())
 PROCESSES_PORT = 17680
 
+type Unpack = Callable[[str, str], None]
+
 
 @pytest.fixture(autouse=True)
 def _stored_ports() -> Iterator[None]:
@@ -43,8 +46,19 @@ def format_of(version: str) -> int:
     return int(version.partition("-")[0])
 
 
-def unpack(version: str, name: str, target: Path) -> None:
-    extract(FORMATS / version / f"{name}.tar.xz", target)
+@pytest.fixture
+def unpack(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Unpack:
+    """Unpack a directory, and set the nodes' clocks to a minute after it was written.
+
+    Some stored data expires, so the result would otherwise depend on the day of the test.
+    """
+
+    def unpack(version: str, name: str) -> None:
+        extract(FORMATS / version / f"{name}.tar.xz", tmp_path)
+        written_s = max(path.stat().st_mtime for path in tmp_path.rglob("*") if path.is_file())
+        monkeypatch.setenv(CLOCK_SHIFT, str(round(written_s + 60 - time.time())))
+
+    return unpack
 
 
 async def check_content(registry: ssgovern.Registry, version: str) -> None:
@@ -139,9 +153,11 @@ async def check_ended_logins(registry: ssgovern.Registry) -> None:
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_one_node_opens_what_an_older_version_wrote(version: str, tmp_path: Path) -> None:
+def test_one_node_opens_what_an_older_version_wrote(
+    version: str, tmp_path: Path, unpack: Unpack
+) -> None:
     """An old directory keeps its instances, operator overrides, leases and access rules."""
-    unpack(version, "alone", tmp_path)
+    unpack(version, "alone")
     node = NodeProcess(tmp_path / "node-1")
     ports = open_other_ports(node)
     node.start()
@@ -162,9 +178,11 @@ def test_one_node_opens_what_an_older_version_wrote(version: str, tmp_path: Path
 
 
 @pytest.mark.parametrize("version", VERSIONS)
-def test_a_cluster_opens_what_an_older_version_wrote(version: str, tmp_path: Path) -> None:
+def test_a_cluster_opens_what_an_older_version_wrote(
+    version: str, tmp_path: Path, unpack: Unpack
+) -> None:
     """Three nodes start from an older version's directories, at their original addresses."""
-    unpack(version, "three", tmp_path)
+    unpack(version, "three")
     cluster = Cluster(
         tmp_path, 3, place=lambda number, data: NodeProcess(data, port=PORTS[number - 1])
     )
@@ -178,9 +196,11 @@ def test_a_cluster_opens_what_an_older_version_wrote(version: str, tmp_path: Pat
         cluster.kill()
 
 
-def test_a_stopped_cluster_upgrades_although_a_node_stays_away(tmp_path: Path) -> None:
+def test_a_stopped_cluster_upgrades_although_a_node_stays_away(
+    tmp_path: Path, unpack: Unpack
+) -> None:
     """It moves to the format that every node must know, because the absent one cannot object."""
-    unpack("3", "three", tmp_path)
+    unpack("3", "three")
     cluster = Cluster(
         tmp_path, 3, place=lambda number, data: NodeProcess(data, port=PORTS[number - 1])
     )
@@ -196,9 +216,11 @@ def test_a_stopped_cluster_upgrades_although_a_node_stays_away(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("version", [each for each in VERSIONS if format_of(each) >= 3])
-def test_processes_open_the_rules_that_an_older_version_wrote(version: str, tmp_path: Path) -> None:
+def test_processes_open_the_rules_that_an_older_version_wrote(
+    version: str, tmp_path: Path, unpack: Unpack
+) -> None:
     """Both processes find their shards, and each stored rule still means what its text says."""
-    unpack(version, "processes", tmp_path)
+    unpack(version, "processes")
     arguments = ("--processes", "2", "--node-name", "n1", "--node-machine", "box")
     machine = NodeProcess(tmp_path / "machine", *arguments, port=PROCESSES_PORT)
 
@@ -225,9 +247,11 @@ def test_processes_open_the_rules_that_an_older_version_wrote(version: str, tmp_
 @pytest.mark.parametrize(
     "version", [it for it in VERSIONS if (FORMATS / it / "secrets.tar.xz").exists()]
 )
-def test_a_stored_secret_loses_its_history_in_clear(version: str, tmp_path: Path) -> None:
+def test_a_stored_secret_loses_its_history_in_clear(
+    version: str, tmp_path: Path, unpack: Unpack
+) -> None:
     """Plain reads end at once, new backups follow, and the versions stay whole."""
-    unpack(version, "secrets", tmp_path)
+    unpack(version, "secrets")
     node = NodeProcess(
         tmp_path / "node-1", f"--config-keys-file={tmp_path / 'keys'}", port=PORTS[0]
     )
@@ -249,15 +273,14 @@ def test_a_stored_secret_loses_its_history_in_clear(version: str, tmp_path: Path
 
 
 @pytest.mark.parametrize("version", [each for each in VERSIONS if format_of(each) >= 5])
-def test_old_transactions_go_on(version: str, tmp_path: Path) -> None:
+def test_old_transactions_go_on(version: str, tmp_path: Path, unpack: Unpack) -> None:
     """Unfinished transactions keep their locks and end; `fsck` and `wal` read their entries."""
-    unpack(version, "transactions", tmp_path)
+    unpack(version, "transactions")
     data_dir = str(tmp_path / "node-1")
     assert run_forked("fsck", "--data-dir", data_dir).returncode == 0
     records = run_forked("wal", "inspect", data_dir, "--records").stdout
     assert "joined by db, with 1 locks" in records
-    # The outcomes in these directories are older than the default of seven days.
-    node = NodeProcess(tmp_path / "node-1", "--transactions-ids-kept-days", "3650")
+    node = NodeProcess(tmp_path / "node-1")
 
     async def check() -> None:
         async with ssgovern.connect(node.address, timeout=60.0) as registry:
