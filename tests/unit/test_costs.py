@@ -23,6 +23,8 @@ BOUNDS = {
     "rules apply, new": (8.1, 2_000),
     "rules apply, unchanged": (7.1, 1_400),
     "doctor": (7.1, 1_300),
+    "config export, with rules": (2, 250),
+    "config import, with rules": (6.1, 2_100),
 }
 """The requests and the calls of our functions for each further service, at most."""
 
@@ -65,6 +67,8 @@ def costs_with(services, folder):
             ("rules apply, new", apply, folder),
             ("rules apply, unchanged", apply, folder),
             ("doctor", doctor),
+            ("config export, with rules", "export", folder / "rules.zip"),
+            ("config import, with rules", "import", folder / "rules.zip", "-g", "third"),
         ):
             with counting(step):
                 code = await command(*words)

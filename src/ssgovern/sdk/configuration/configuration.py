@@ -63,8 +63,11 @@ class Configuration(Approving, ReleaseCalls):
 
     __module__ = "ssgovern"
 
-    def __init__(self, client: CapabilityClient) -> None:
+    def __init__(
+        self, client: CapabilityClient, unreviewed: list[pb.ReviewedItem] | None = None
+    ) -> None:
         self._client = client
+        self._unreviewed = unreviewed
 
     async def publish(
         self,
@@ -436,6 +439,10 @@ class Configuration(Approving, ReleaseCalls):
         patience_ms = CONFIG_REVIEW_MS if is_published else CONFIG_REVIEW_MS_MAX
         return await ask_review(self._client, items, patience_ms)
 
+    def deferring_reviews(self, unreviewed: list[pb.ReviewedItem]) -> Configuration:
+        """Return a client that lists its changes for `review_versions`, instead of warning."""
+        return Configuration(self._client, unreviewed)
+
     async def publish_version(
         self,
         name: str,
@@ -510,6 +517,9 @@ class Configuration(Approving, ReleaseCalls):
         if not (response.may_warn and is_reviewed):
             return made
         asked = [as_published(request, response)]
+        if self._unreviewed is not None:
+            self._unreviewed += asked
+            return made
         return replace(made, warnings=await self.review_versions(asked, is_published=True))
 
 

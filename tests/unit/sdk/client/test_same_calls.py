@@ -44,7 +44,13 @@ PAIRS: list[tuple[Any, Any, set[str]]] = [
     (
         ssgovern.Configuration,
         Configuration,
-        {"publish_edit", "publish_version", "release_versions", "review_versions"},
+        {
+            "deferring_reviews",
+            "publish_edit",
+            "publish_version",
+            "release_versions",
+            "review_versions",
+        },
     ),
 ]
 

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
-from dataclasses import replace
 from fnmatch import fnmatchcase
 from functools import partial
 from typing import NamedTuple
@@ -141,8 +140,8 @@ def changes(
 
 
 def _ordering_of(change: PlannedChange) -> Ordering:
-    """Schemas come first and deletions last. Rules can affect each other, so they take turns."""
-    subject = None if claim_on(change.name) else change.name
+    """Schemas come first and deletions last. A service's rules take turns."""
+    subject = claim.prefix if (claim := claim_on(change.name)) else change.name
     return Ordering((change.name.endswith(SCHEMA), change.wanted is None), subject)
 
 
@@ -175,7 +174,8 @@ class ItemSync:
     ) -> None:
         """`source` names where the desired items come from. Diffs show it as their new side."""
         self._target = target
-        self._configuration = configuration
+        self._unreviewed: list[pb.ReviewedItem] = []
+        self._configuration = configuration.deferring_reviews(self._unreviewed)
         self._source = source
         self._dry_run = dry_run
         self._comment = comment
@@ -255,14 +255,15 @@ class ItemSync:
         def on_made(change: PlannedChange) -> None:
             made = versions.pop(change.name)
             self._count(change, made.version)
-            self._warnings += made.warnings
             if not made.version:
                 self.proposed[group, change.name] = made.proposal
                 if not self._target.json:
-                    print_published(self._target, change.name, replace(made, warnings=()), None)
+                    print_published(self._target, change.name, made, None)
             self.done.append((group, change))
 
         await make_changes(found, _ordering_of, publish, on_made, show)
+        self._warnings += await self._configuration.review_versions(self._unreviewed)
+        self._unreviewed.clear()
 
     def _count(self, change: PlannedChange, version: int) -> None:
         """Count a change by its outcome. A compared secret that was equal keeps its version."""

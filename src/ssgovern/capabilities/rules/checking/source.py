@@ -145,8 +145,7 @@ class _EventReader:
     """Builds a tree of `SourceNode`s from the events that the YAML parser emits for a text."""
 
     def __init__(self, text: str, first_line: int, size_max: int) -> None:
-        # Use PyYAML's pure-Python parser: its offsets count characters, and the code that edits a
-        # text relies on that.
+        # libyaml is faster, but rejects texts that users have written, such as `{to:{zone: a}}`.
         self._events: Iterator[Any] = yaml.parse(text, yaml.SafeLoader)
         self._first_line = first_line
         self._size_max = size_max
