@@ -3,6 +3,7 @@
 import itertools
 import re
 import shutil
+import zipfile
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -181,8 +182,17 @@ async def proposal(sample: Sample, name: str) -> object:
 
 
 @_fact
+async def items_archive(sample: Sample, name: str) -> str:
+    """A zip file with the items of configuration."""
+    with zipfile.ZipFile(sample.directory / f"{name}.zip", "w", zipfile.ZIP_DEFLATED) as packed:
+        for path in (sample.directory / "items").iterdir():
+            packed.write(path, f"default/{path.name}")
+    return f"{name}.zip"
+
+
+@_fact
 async def archive(sample: Sample, _name: str) -> str:
-    """A zip file with all items."""
+    """A zip file with the items and the rule documents."""
     if not (sample.directory / "items.zip").exists():
         export = "config", "export", str(sample.directory / "items.zip")
         (await sample.installation.command(*export)).check_returncode()
