@@ -8,9 +8,11 @@ from collections import Counter
 from contextlib import contextmanager
 
 import pytest
+from click.testing import CliRunner
 from support.config_commands import with_commands_and_client
 
 from ssgovern.capabilities.rules.commands.apply import apply
+from ssgovern.capabilities.rules.commands.rules import check
 from ssgovern.cli.doctor.command import doctor
 
 CONTENT = "".join(f"key-{number}: some value\n" for number in range(20))
@@ -89,3 +91,35 @@ def test_the_cost_of_a_service_is_bounded_and_does_not_grow(step, costs):
     for small, large, most in zip(costs[10][step], costs[100][step], BOUNDS[step], strict=True):
         assert 0 < (large - small) / 90 <= most
         assert large <= 11 * small
+
+
+def lines_run_by_check(services, folder):
+    """Return how many lines of our code `rules check` runs, since a loop need not call anything."""
+    documents = (
+        "kind: call\nservice: {0}\nrules:\n- {{timeout: 2s}}\n",
+        "kind: limit\nservice: {0}\nrules:\n- {{match: {{path: /a}}, rate: 5/s}}\n",
+        (
+            "kind: alarm\nservice: {0}\nrules:\n"
+            "- {{name: errors, when: {{metric: error-ratio, above: 5%}}}}\n"
+        ),
+    )
+    for number in range(services):
+        (folder / f"s{number}.yaml").write_text("---\n".join(documents).format(f"s{number}"))
+    lines = Counter()
+
+    def count(frame, event, _argument):
+        lines[event] += 1
+        return count if frame.f_globals.get("__name__", "").startswith("ssgovern.") else None
+
+    sys.settrace(count)
+    try:
+        result = CliRunner().invoke(check, [str(folder)], catch_exceptions=False)
+    finally:
+        sys.settrace(None)
+    assert result.output.count("is valid") == 3 * services
+    return lines["line"]
+
+
+def test_checking_rules_compares_no_document_with_all_others(tmp_path):
+    _, small, medium, large = (lines_run_by_check(size, tmp_path) for size in (1, 10, 20, 110))
+    assert (large - medium) / 90 <= 1.01 * (medium - small) / 10

@@ -6,13 +6,13 @@ The hazards for which a node refuses a change are in `harm.py`.
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable, Iterator, Sequence
+from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from ssgovern.model import Instance
 from ssgovern.sdk.configuration.hazards import Severity, severity_of
 from ssgovern.sdk.configuration.values import ChangeWarning
-from ssgovern.sdk.rules.language import entries, model
+from ssgovern.sdk.rules.language import model
 from ssgovern.sdk.rules.language.items import DocumentName
 from ssgovern.sdk.rules.language.matching import compile_patterns
 
@@ -90,11 +90,15 @@ def compared_with(document: model.RuleDocument) -> list[tuple[str, str]]:
     return [(_GATEWAY, "entry")] if any(map(_is_gateway_limit, document.rules)) else []
 
 
-def beside(document: model.RuleDocument, every: Sequence[model.RuleDocument]) -> Iterator[Hazard]:
-    """Yield the hazards that arise between a document and others. `every` includes it."""
+def beside(
+    document: model.RuleDocument,
+    by_service: Mapping[str, Sequence[model.Rule]],
+    entries: Sequence[model.EntryRule],
+) -> Iterator[Hazard]:
+    """Yield the hazards that arise between a document and all rules, including its own."""
 
     def rules_of(*services: str) -> list[model.Rule]:
-        return [e for each in every if each.service in services for e in each.rules if e.on]
+        return [rule for service in services for rule in by_service.get(service, ()) if rule.on]
 
     service = document.service
     for rule in document.rules:
@@ -108,7 +112,7 @@ def beside(document: model.RuleDocument, every: Sequence[model.RuleDocument]) ->
                 problem = f"is sticky, but {split.id} moves clients between versions"
                 yield Hazard(rule, "unsticky-split", f"{problem}: give that a `sticky` key")
         elif _is_gateway_limit(rule):
-            yield from _of_public_paths(rule, service, (e for each in every for e in each.rules))
+            yield from _of_public_paths(rule, service, entries)
 
 
 def _notices_silence(rule: model.Rule) -> bool:
@@ -128,9 +132,9 @@ def _is_gateway_limit(rule: model.Rule) -> bool:
 
 
 def _of_public_paths(
-    limit: model.Rule, service: str, rules: Iterable[model.Rule]
+    limit: model.Rule, service: str, entries: Iterable[model.EntryRule]
 ) -> Iterator[Hazard]:
-    branches = (e for rule in rules if isinstance(rule, model.EntryRule) for e in rule.branches)
+    branches = (branch for entry in entries for branch in entry.branches)
     for entry in (each for each in branches if each.on and each.forward == service):
         for path in filter(
             compile_patterns(entry.match.path or ("/*",), is_path=True), limit.match.path

@@ -82,9 +82,13 @@ def of_documents(
     documents: Sequence[model.RuleDocument], others: Sequence[model.RuleDocument]
 ) -> Iterator[ChangeWarning]:
     """Yield the warnings that arise between documents. `others` do not change."""
-    every = [*documents, *others]
+    by_service: dict[str, list[model.Rule]] = {}
+    for document in (*documents, *others):
+        by_service.setdefault(document.service, []).extend(document.rules)
+    rules = (rule for of_service in by_service.values() for rule in of_service)
+    entries = [rule for rule in rules if isinstance(rule, model.EntryRule)]
     for document in documents:
-        for code, message in worded(hazards.beside(document, every)):
+        for code, message in worded(hazards.beside(document, by_service, entries)):
             yield ChangeWarning(code, message, DocumentName.of(document).item)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import NamedTuple
@@ -96,9 +97,12 @@ def read_documents(paths: Sequence[str]) -> dict[DocumentName, LocalDocument]:
 def check_together(documents: Iterable[LocalDocument], others: list[RuleDocument]) -> None:
     """Raise if a rule can never match because of an earlier rule in another document."""
     faults: dict[str, str] = {}
+    by_service = defaultdict[str, list[RuleDocument]](list)
+    for other in others:
+        by_service[other.service].append(other)
     for file, checked in documents:
         try:
-            check_beside(checked, others)
+            check_beside(checked, by_service[checked.document.service])
         except InvalidArgumentError as error:
             # Both documents report the same conflict, each with its own line number. Keep only the
             # first report.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections import defaultdict
 from collections.abc import Sequence
 from contextlib import AsyncExitStack
 from functools import partial
@@ -118,14 +119,16 @@ def check(
         exposed = exposures((), [it for it in documents if it.service == gateway], time.time())
         warnings += (it.warning(needs_acceptance=True) for it, _ in exposed if not it.is_noted)
     check_review(warnings, accept, strict=strict)
-    notes = {name.title: [e.message for e in warnings if e.item == name.item] for name in found}
+    notes = defaultdict[str, list[str]](list)
+    for warning in warnings:
+        notes[warning.item].append(warning.message)
     if as_json:
         rows = [
             {
                 "document": name.title,
                 "file": local.file,
                 "rules": len(local.checked.document.rules),
-                "notes": notes[name.title],
+                "notes": notes[name.item],
             }
             for name, local in found.items()
         ]
@@ -147,7 +150,7 @@ def check(
     for name, local in found.items():
         count = counted(len(local.checked.document.rules), "rule")
         click.echo(visible(f"{local.file}: {name.title} is valid, {count}"))
-        for note in notes[name.title]:
+        for note in notes[name.item]:
             click.echo(f"  note: {visible(note)}")
     if java:
         for line in map(str, unshown) if unshown else java_summary(documents):

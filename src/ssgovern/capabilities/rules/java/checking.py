@@ -111,9 +111,12 @@ def _sentinel_obstacles(rules: RuleSet) -> Iterator[tuple[Rule, str]]:
 
 
 def _rule_sets(documents: list[RuleDocument], now_s: float) -> Iterator[RuleSet]:
-    for service in sorted({each.service for each in documents}):
-        applying = [each for each in documents if each.service in (service, EVERY_SERVICE)]
-        yield RuleSet.of(applying, now_s)
+    by_service: dict[str, list[RuleDocument]] = {}
+    for document in documents:
+        by_service.setdefault(document.service, []).append(document)
+    for service, own in sorted(by_service.items()):
+        shared = [] if service == EVERY_SERVICE else by_service.get(EVERY_SERVICE, [])
+        yield RuleSet.of([*own, *shared], now_s)
     for document in documents:
         for rule in document.rules:
             if not rule.on:
