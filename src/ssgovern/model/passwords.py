@@ -13,7 +13,8 @@ HIDDEN = "******"
 
 _LAST_WORD = r"(?:(?<![A-Za-z])(?i:key|pass)|(?<=[a-z0-9])(?:Key|Pass))"
 _NAME = (
-    r"(?:(?i:pass(?:wor)?d|passphrase|pwd|secret|token|credentials?|authorization"
+    # The look-ahead rules out most positions at once.
+    r"(?=(?i:[acpkst][acepruwo]))(?:(?i:pass(?:wor)?d|passphrase|pwd|secret|token|credentials?|authorization"
     rf"|(?:access|api|private|secret|account|app).?key)|{_LAST_WORD})"
 )
 _CREDENTIAL = re.compile(rf"{_NAME}\]?$")
@@ -36,7 +37,10 @@ _FORMS = [
     # A part of a connection string, of a query, of JAAS or of JSON.
     _form(_NAME_PARTS, rf"""(?P<kept>{_NAME}["']?\s{{0,9}}[=:]\s{{0,9}})(?!\*{{6}}|//){_VALUE}"""),
     # XML, and the files of Redis.
-    _form(_NAME_PARTS, rf"""(?P<kept>{_NAME}(?:"\s{{1,9}}value="|>)|^requirepass )[^"<\s][^"<]*"""),
+    _form(
+        [">", 'value="', "requirepass "],
+        rf"""(?P<kept>{_NAME}(?:"\s{{1,9}}value="|>)|^requirepass )[^"<\s][^"<]*""",
+    ),
     # A URL's password, or a token that stands in place of its user.
     _form(["@"], r"(?P<kept>://[^\s:/@]*:)(?!\d+[/?])(?:(?!://)\S)+(?=@)"),
     _form(["@"], r"(?P<kept>://)[^\s:/@]+(?=@)"),
@@ -65,13 +69,20 @@ def without_passwords(text: str) -> str:
 
 def hidden_lines(lines: Sequence[str]) -> list[str]:
     """Like `without_passwords`, for the lines of one text."""
-    shown = [*lines]
+    shown = without_continuations(lines)
     folded = "\n".join(lines).casefold()
-    for number in _continuations(lines) if _has_any(folded, _NAME_PARTS) else ():
-        shown[number] = lines[number][: _indent(lines[number])] + HIDDEN
     for clues, form in _FORMS:
         if _has_any(folded, clues):
             shown = [form.sub(rf"\g<kept>{HIDDEN}", line) for line in shown]
+    return shown
+
+
+def without_continuations(lines: Sequence[str]) -> list[str]:
+    """Hide only the lines that go on with a password, which no single line reveals to be one."""
+    shown = [*lines]
+    if len(lines) > 1 and _has_any("\n".join(lines).casefold(), _NAME_PARTS):
+        for number in _continuations(lines):
+            shown[number] = lines[number][: _indent(lines[number])] + HIDDEN
     return shown
 
 
@@ -108,7 +119,8 @@ def _continuations(lines: Sequence[str]) -> Iterator[int]:
                 yield number
                 continue
         if line.strip():
-            opening = _OPENING.match(line.rstrip())
+            may_open = _has_any(line.casefold(), _NAME_PARTS)
+            opening = _OPENING.match(line.rstrip()) if may_open else None
             if opening and opening["quotes"] and line.count(opening["quotes"]) > 1:
                 opening = None
 

@@ -39,6 +39,14 @@ def test_changed_lines_are_named() -> None:
     assert changes_between(version(1, "a"), deleted)[1:] == [("line 1", "a", "")]
 
 
+def test_a_password_on_a_line_of_its_own_is_hidden() -> None:
+    old, new = (f"jwt:\n  secret: |\n    {word}\n  ttl: {word[-1]}" for word in ("Hush1", "Hush2"))
+    assert changes_between(version(1, old), version(2, new))[1:] == [
+        ("line 3", "    ******", "    ******"),
+        ("line 4", "  ttl: 1", "  ttl: 2"),
+    ]
+
+
 def test_secret_content_is_not_recorded() -> None:
     """Content is hidden if either the old or the new version is secret."""
     for before, after in ((True, True), (False, True), (True, False)):

@@ -12,7 +12,7 @@ from itertools import islice, zip_longest
 
 from ssgovern.capabilities.configuration.content.difference import is_binary
 from ssgovern.limits import AUDIT_TEXT_CHARS_MAX
-from ssgovern.model.passwords import without_passwords
+from ssgovern.model.passwords import without_continuations, without_passwords
 from ssgovern.sdk.configuration import limits
 from ssgovern.server.service.audit import Changed
 from ssgovern.wire.pb import configuration_pb2 as pb
@@ -41,10 +41,7 @@ def changes_between(before: pb.ConfigVersion | None, after: pb.ConfigVersion) ->
         if old.checksum != after.checksum:
             found.append(("bytes", str(old.size_bytes), str(after.size_bytes)))
     else:
-        lines = list(islice(_lines(_text(old), _text(after)), _LINES_MAX + 1))
-        found += [(name, _shown(a), _shown(b)) for name, a, b in lines[:_LINES_MAX]]
-        if len(lines) > _LINES_MAX:
-            found.append(("more lines", "…", "…"))
+        found += _changed_lines(_text(old), _text(after))
     return found
 
 
@@ -59,9 +56,22 @@ def purge_changes(purged: pb.PurgeConfigResponse) -> list[Changed]:
     return [*changes, ("proposals", str(purged.proposals), "")] if purged.proposals else changes
 
 
-def _shown(line: str) -> str:
+def _changed_lines(old: list[str], new: list[str]) -> list[Changed]:
+    """A removed line has its number in the old text, and every other its number in the new one."""
+    pairs = list(islice(_changed_pairs(old, new), _LINES_MAX + 1))
+    listed = pairs[:_LINES_MAX]
+    names = (f"line {after or before}" for before, after in listed)
+    befores = _shown(old, [before for before, _ in listed])
+    afters = _shown(new, [after for _, after in listed])
+    changes = [*zip(names, befores, afters, strict=True)]
+    return [*changes, ("more lines", "…", "…")] if len(pairs) > _LINES_MAX else changes
+
+
+def _shown(lines: list[str], numbers: Sequence[int]) -> list[str]:
+    """Return some lines of a text without their passwords. The number 0 gives an empty line."""
+    shown = ["", *without_continuations(lines[: max(numbers, default=0)])]
     # An entry keeps less than this, so what is cut off here would not be seen.
-    return without_passwords(line[: 2 * AUDIT_TEXT_CHARS_MAX])
+    return [without_passwords(shown[number][: 2 * AUDIT_TEXT_CHARS_MAX]) for number in numbers]
 
 
 def _yes_or_no(version: pb.ConfigVersion) -> str:
@@ -76,12 +86,8 @@ def _text(version: pb.ConfigVersion) -> list[str]:
     return version.content.decode().splitlines()
 
 
-def _lines(old: list[str], new: list[str]) -> Iterator[Changed]:
-    """Yield the changed lines.
-
-    A removed line has its line number in the old text; every other line has its number in the new
-    text.
-    """
+def _changed_pairs(old: list[str], new: list[str]) -> Iterator[tuple[int, int]]:
+    """Yield the numbers of each changed line in both texts, with 0 for the text that lacks it."""
     head = _common_prefix(old, new)
     tail = _common_prefix(old[head:][::-1], new[head:][::-1])
     a, b = old[head : len(old) - tail], new[head : len(new) - tail]
@@ -96,9 +102,8 @@ def _lines(old: list[str], new: list[str]) -> Iterator[Changed]:
         if tag == "equal":
             continue
         for i, j in zip_longest(range(i1, i2), range(j1, j2)):
-            before, after = "" if i is None else a[i], "" if j is None else b[j]
-            if before != after or i is None or j is None:
-                yield f"line {head + 1 + (i if j is None else j)}", before, after
+            if i is None or j is None or a[i] != b[j]:
+                yield 0 if i is None else head + 1 + i, 0 if j is None else head + 1 + j
 
 
 def _common_prefix(a: list[str], b: list[str]) -> int:
