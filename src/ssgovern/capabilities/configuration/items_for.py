@@ -43,6 +43,7 @@ from ssgovern.sdk.client.registry import Registry
 from ssgovern.sdk.configuration.configuration import Configuration
 from ssgovern.sdk.configuration.content import INVALID_AS, check_size
 from ssgovern.sdk.configuration.hazards import codes_in
+from ssgovern.sdk.configuration.limits import CONFIG_VERSIONS_PAGE_MAX
 from ssgovern.sdk.configuration.release_publisher import ToRelease
 from ssgovern.sdk.configuration.releases import rolled_back
 from ssgovern.sdk.configuration.review import as_published
@@ -196,14 +197,22 @@ class ItemsFor:
     # --- reading ---------------------------------------------------------------------------
 
     async def read(
-        self, key: ServiceKey, number: int = 0, *, before: int = 0, reveal: bool = False
+        self,
+        key: ServiceKey,
+        number: int = 0,
+        *,
+        before: int = 0,
+        page_size: int = 0,
+        reveal: bool = False,
     ) -> pb.ReadConfigResponse:
         """Read version `number`, by default the present one. Raises NotFoundError.
 
         With `before`, list the versions older than that instead, without their contents. Secret
         content is left out unless `reveal` is set.
         """
-        request = pb.ReadConfigRequest(item=key_to_wire(key), version=number, before=before)
+        request = pb.ReadConfigRequest(
+            item=key_to_wire(key), version=number, before=before, page_size=page_size
+        )
         self.check_read(key)
         response = await self._ask(key, "read", request, pb.ReadConfigResponse)
         for each in response.versions:
@@ -241,10 +250,10 @@ class ItemsFor:
         [found] = (await self.read(key, number, reveal=reveal)).versions
         return found
 
-    async def latest(self, key: ServiceKey) -> pb.ReadConfigResponse:
+    async def latest(self, key: ServiceKey, count: int = 1) -> pb.ReadConfigResponse:
         """Return an item's newest versions without contents; empty if it never existed."""
         try:
-            return await self.read(key, before=NEWEST)
+            return await self.read(key, before=NEWEST, page_size=count)
         except NotFoundError:
             return pb.ReadConfigResponse()
 
@@ -476,7 +485,7 @@ class ItemsFor:
 
     async def _keep_from_nacos(self, key: ServiceKey, version: pb.ConfigVersion) -> None:
         """Raise if an item is a secret that did not come from Nacos. If it did, keep its label."""
-        versions = (await self.reading_with(PUBLISH).latest(key)).versions
+        versions = (await self.reading_with(PUBLISH).latest(key, CONFIG_VERSIONS_PAGE_MAX)).versions
         last = next((each for each in versions if not each.deleted), None)
         if last is None or not last.secret:
             return

@@ -409,7 +409,7 @@ class ConfigService:
             prepared=PREPARED in item.documents,
         )
         if request.before:
-            _add_history(response, item, request.before)
+            _add_history(response, item, request.before, request.page_size)
             return response
         version = item.shown(request.version) if request.version else item.present
         if version is None:
@@ -617,10 +617,10 @@ def _repeats(item: Item, version: pb.ConfigVersion) -> bool:
     return newest is not None and newest.type == version.type
 
 
-def _add_history(response: pb.ReadConfigResponse, item: Item, before: int) -> None:
+def _add_history(response: pb.ReadConfigResponse, item: Item, before: int, size: int) -> None:
     """Add the metadata of versions older than `before` to a response, newest first."""
-    newest = min(before - 1, item.last)
-    oldest = max(item.oldest, newest - config_limits.CONFIG_VERSIONS_PAGE_MAX + 1)
+    newest, most = min(before - 1, item.last), config_limits.CONFIG_VERSIONS_PAGE_MAX
+    oldest = max(item.oldest, newest - min(size or most, most) + 1)
     filled_bytes = 0
     for number in range(newest, oldest - 1, -1):
         version = item.shown(number)

@@ -478,16 +478,18 @@ class ReadConfigReleaseResponse(_message.Message):
     def __init__(self, epoch: _Optional[int] = ..., revision: _Optional[int] = ..., attempt: _Optional[_Union[ConfigAttempt, _Mapping]] = ..., released: _Optional[_Union[ConfigReleased, _Mapping]] = ...) -> None: ...
 
 class ReadConfigRequest(_message.Message):
-    __slots__ = ("item", "version", "before", "secret")
+    __slots__ = ("item", "version", "before", "secret", "page_size")
     ITEM_FIELD_NUMBER: _ClassVar[int]
     VERSION_FIELD_NUMBER: _ClassVar[int]
     BEFORE_FIELD_NUMBER: _ClassVar[int]
     SECRET_FIELD_NUMBER: _ClassVar[int]
+    PAGE_SIZE_FIELD_NUMBER: _ClassVar[int]
     item: _model_pb2.ServiceKey
     version: int
     before: int
     secret: bool
-    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[int] = ..., before: _Optional[int] = ..., secret: _Optional[bool] = ...) -> None: ...
+    page_size: int
+    def __init__(self, item: _Optional[_Union[_model_pb2.ServiceKey, _Mapping]] = ..., version: _Optional[int] = ..., before: _Optional[int] = ..., secret: _Optional[bool] = ..., page_size: _Optional[int] = ...) -> None: ...
 
 class ReadConfigResponse(_message.Message):
     __slots__ = ("epoch", "revision", "versions", "oldest", "present", "trial", "prepared")
