@@ -2,7 +2,7 @@
 
 Select a column with `-k cut_off`, and applications with `STOCK=eureka,go`. The seconds are reported
 and not asserted, because the machine may be busy; tests/sim/test_unfit_nodes_sim.py holds the node
-to its times. fault_table.py writes the manual's table from the report.
+to its times. fault_table.py writes the contributors' table from the report.
 """
 
 from __future__ import annotations
