@@ -5,7 +5,7 @@ from pathlib import Path
 from typing import TypedDict, cast, get_args
 
 from benchmarks.figures import tables
-from benchmarks.figures.growth_table import growth_sentence, growth_table
+from benchmarks.figures.growth_table import growth_table
 
 ROOT = Path(__file__).resolve().parents[2]
 RESULT = Path(__file__).with_name("result.json")
@@ -40,7 +40,4 @@ def rendered(run: tables.StoredRun) -> dict[Path, str]:
         page = ROOT / "docs" / language / "explanation" / "benchmarks.md"
         table = growth_table(growth, language)
         texts[page] = tables.with_table(texts[page], table, "the table of growth")
-        readme = ROOT / ("README.md" if language == "en" else "README.zh-CN.md")
-        sentence = growth_sentence(growth, language)
-        texts[readme] = tables.with_table(texts[readme], sentence, "the sentence on growth")
     return texts

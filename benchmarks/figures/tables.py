@@ -68,8 +68,6 @@ _UNMEASURED = {
     "en": "The steps {names} have not been measured yet, so their rows are missing.",
     "zh": "步骤 {names} 尚未测量，因此表中没有它们的行。",
 }
-_THE_SAME = {"en": "The same", "zh": "同上"}
-_IN_CHINESE = {"our Nacos port": "我们的 Nacos 端口"}
 _LEVEL_FACTOR_MAX = 1.1
 """One run cannot show who is ahead if the figures are closer than this."""
 _STANDINGS = {
@@ -135,20 +133,19 @@ def page_table(groups: list[Group], run: StoredRun, language: Language) -> Itera
 
 
 def readme_table(groups: list[Group], run: StoredRun, language: Language) -> Iterator[str]:
-    """Yield the lines of a README's table, each with one comparison."""
+    """Yield the lines of a README's table."""
     what, compared, _ = _COLUMNS[language]
     yield f"| {what} | {OURS} | {compared} |"
     yield "|---|---:|---|"
     for row in (row for group in groups for row in group["row"] if "readme" in row):
         if (measured := steps_of(run).get(row["step"])) is None:
             continue
-        figures, title = figures_of(row, measured), row["readme"][language]
+        figures = figures_of(row, measured)
+        ours, compared_with = figures[OURS], []
         for peer in row.get("readme_peers", row["peers"][:1]):
-            ours, theirs = figures[OURS], figures[peer]
-            name = _IN_CHINESE.get(peer, peer) if language == "zh" else peer
-            standing = _STANDINGS[language][_standing(ours[0], *theirs)].format(name)
-            yield f"| {title} | {humane(*ours)} | {standing}: {humane(*theirs)} |"
-            title = _THE_SAME[language]
+            standing = _STANDINGS[language][_standing(ours[0], *figures[peer])].format(peer)
+            compared_with.append(f"{standing}: {humane(*figures[peer])}")
+        yield f"| {row['readme'][language]} | {humane(*ours)} | {'; '.join(compared_with)} |"
 
 
 def with_newest(run: StoredRun, newest: StoredRun) -> StoredRun:

@@ -8,7 +8,6 @@ import re
 import pytest
 
 from benchmarks.figures import documents, tables
-from benchmarks.figures.growth_table import growth_sentence
 from benchmarks.harness.report import Unit
 
 ROW = tables.Row(step="s", title=".*: rate", peers=["etcd"], en="Writes", zh="写入")
@@ -34,16 +33,13 @@ def test_the_page_shows_every_peer_that_was_measured() -> None:
         assert shown == {peer for figures in measured.values() for peer in figures}, name
 
 
-def test_the_readme_shows_growth_for_each_kind_of_client() -> None:
-    """A cost that rises with more nodes is shown beside one that falls."""
-    measured: dict[str, tables.Figures] = {
-        f"{kind}, {size} nodes: change": {"ss-govern": (cost, "s")}
-        for size in (3, 12)
-        for kind, cost in (("native", size), ("starter", 15 - size), ("nacos", 1))
-    }
-    [sentence] = growth_sentence(measured, "en")
-    assert "needs 25% of the CPU time" in sentence
-    assert "400% to send it to 2,000 SDK clients" in sentence
+def test_the_readme_compares_a_few_figures_with_other_products_and_shows_a_loss() -> None:
+    stored = json.loads(documents.RESULT.read_text("utf-8"))
+    table = "\n".join(tables.readme_table(documents.PLAN["group"], stored, "en"))
+    standings = re.findall(r"\*\*(Ahead|Behind|Level)\*\* (?:of |with )?([^:]+):", table)
+    assert len(standings) <= 6
+    assert "Behind" in {standing for standing, _ in standings}
+    assert not any(peer.startswith("our ") for _, peer in standings)
 
 
 @pytest.mark.parametrize(
