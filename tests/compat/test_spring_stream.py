@@ -159,3 +159,15 @@ def test_an_application_moves_to_a_returned_node(spring, tmp_path):
             wait_until(lambda: balancer.of("all")[-1].target == ports[3], program.said, START_S)
         assert "1 program has it" in publish(spring, "trolley")
         assert program.said().count(": registered ") == 1
+
+
+@pytest.mark.parametrize("release", ["boot2", "boot3", "boot4"])
+def test_no_message_of_the_stream_is_logged_at_any_level(spring, release):
+    """The library would log the header with the token, and the items with their secrets."""
+    publish(spring, "basket", "")
+    server = f"127.0.0.1:{spring.http_port}"
+    program = cart(spring, server, _IMPORT, "logging.level.io.ssgovern=TRACE", release=release)
+    assert "1 program has it" in publish(spring, "hunter2")
+    said = program.stop()
+    assert "Upgrade: websocket" not in said
+    assert "hunter2" not in said

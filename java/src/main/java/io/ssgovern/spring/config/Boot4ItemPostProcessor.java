@@ -16,6 +16,7 @@ public final class Boot4ItemPostProcessor implements EnvironmentPostProcessor, O
   @Override
   public void postProcessEnvironment(
       ConfigurableEnvironment environment, SpringApplication application) {
+    LibraryLogLevel.addDefault(environment);
     ItemLoader.loadEarly(environment, application);
   }
 }

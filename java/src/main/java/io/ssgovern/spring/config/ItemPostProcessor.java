@@ -16,6 +16,7 @@ public final class ItemPostProcessor implements EnvironmentPostProcessor, Ordere
   @Override
   public void postProcessEnvironment(
       ConfigurableEnvironment environment, SpringApplication application) {
+    LibraryLogLevel.addDefault(environment);
     ItemLoader.loadEarly(environment, application);
   }
 }
