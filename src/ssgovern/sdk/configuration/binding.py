@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import difflib
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from typing import Any
 
 from ssgovern.errors import InvalidArgumentError
@@ -36,7 +36,8 @@ def fault_at(path: str, problem: str) -> InvalidArgumentError:
 class Binder:
     """Binds documents, and collects the keys that the model does not declare."""
 
-    def __init__(self, *, secret: bool) -> None:
+    def __init__(self, *, secret: bool, referenced: Collection[str] = ()) -> None:
+        """`referenced` has the relaxed paths that placeholders read, and their sections."""
         self.unknown: list[str] = []
         """The path of each undeclared key, with the field that was probably meant."""
         self.misspelt: list[str] = []
@@ -44,11 +45,14 @@ class Binder:
         self.typos: list[str] = []
         """Those of `misspelt` that are one slip away from a field that the document leaves out."""
         self._secret = secret
+        self._referenced = referenced
 
     def shown(self, key: object) -> str:
         """Return a key that the model does not declare, as a message may show it."""
+        if self._secret:
+            return "<name hidden>"
         # An escape can stand for half a character, which cannot be logged.
-        return "*" if self._secret else f"{key!s:.80}".encode(errors="backslashreplace").decode()
+        return f"{key!s:.80}".encode(errors="backslashreplace").decode()
 
     def bound(self, tree: Any, kind: Kind, path: str = "") -> Any:
         """Return a tree with the model's keys. Raises InvalidArgumentError."""
@@ -129,6 +133,8 @@ class Binder:
         }
 
     def _add_unknown(self, key: str, kind: Kind, path: str, meant: list[str]) -> None:
+        if not meant and relaxed(child_path(path, key)) in self._referenced:
+            return
         near = meant
         if not meant and len(self.unknown) < _SUGGESTIONS_MAX:
             near = difflib.get_close_matches(_STEP.split(key)[0][:80], kind.fields, 1, 0.7)

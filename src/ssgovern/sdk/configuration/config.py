@@ -99,7 +99,7 @@ class Config[T](LiveValue):
             self._set(self._default, None)
         elif version is None:
             self.fault = "it was deleted"
-            _logger.warning("%s was deleted: the last value stays", self.name)
+            _logger.warning("%s was deleted. The program keeps its last valid value", self.name)
         else:
             self._apply(version)
 
@@ -114,7 +114,7 @@ class Config[T](LiveValue):
             value = self._reader.read(self.name, version)
         except SsGovernError as error:
             self.fault = f"version {version.version} does not fit: {error.message}"
-            _logger.error("%s: %s: the last value stays", self.name, self.fault)
+            _logger.error("%s: %s. The program keeps its last valid value", self.name, self.fault)
             return
         self._set(value, version)
 
@@ -130,4 +130,4 @@ class Config[T](LiveValue):
 
     def _on_failed(self, reason: str) -> None:
         self.fault = reason
-        _logger.warning("%s: %s: the last value stays", self.name, reason)
+        _logger.warning("%s: %s. The program keeps its last valid value", self.name, reason)

@@ -233,7 +233,10 @@ class ItemFollower:
         if received.secret or not reason:
             # Send a generic reason: the error may quote secret content, and even users who lack the
             # right `config-read-secret` can see these reports.
-            reason = f"version {received.version}: see the program's log"
+            reason = (
+                f"version {received.version} does not fit. The reason is only in the program's"
+                " log, because it may quote a secret or another item"
+            )
         return Usage(usage.version, reason, received.revision)
 
     def _has_secret(self, watch: Watch[ReceivedDocument]) -> bool:

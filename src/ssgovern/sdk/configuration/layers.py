@@ -242,8 +242,11 @@ class ConfigLayers[T](LiveValue):
 
     def _on_fault(self, layer: _Layer, reason: str) -> None:
         layer.fault = reason
-        _logger.error("%r: %s: %s: the last value stays", self, layer.topic.service, reason)
+        _logger.error("%s: %s. The program keeps its last valid value", layer.topic.service, reason)
 
     def _on_failed(self, reason: str) -> None:
         self._fault = reason
-        _logger.error("%r: %s: the last value stays", self, reason)
+        names = " + ".join(
+            layer.topic.service for layer in self._layers if layer.parsed or not layer.scope
+        )
+        _logger.error("%s: %s. The program keeps its last valid value", names, reason)

@@ -10,7 +10,8 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Collection
 from typing import Any, cast
 
 from ssgovern.errors import InvalidArgumentError
@@ -37,6 +38,8 @@ from ssgovern.sdk.configuration.tree import (
 _SECTIONS = ("record", "mapping", "list")
 _ERRORS_SHOWN = 3
 _CHECK_CHARS_MAX = 300
+_CONSTRAINTS = ("gt", "ge", "lt", "le", "multiple_of", "min_length", "max_length", "expected")
+"""The members of a pydantic error's context that come from the model, and not from the input."""
 _MSGSPEC_PLACE = re.compile(r" - at `\$\.?([^`]+)`\Z")
 
 
@@ -58,8 +61,10 @@ def converted[T](value: Any, model: type[T]) -> T:
 class Converter:
     """Converts one tree. If a person typed it (`is_typed`), it must have passed a `Binder`."""
 
-    def __init__(self, *, secret: bool, is_typed: bool = True) -> None:
-        self.binder = Binder(secret=secret)
+    def __init__(
+        self, *, secret: bool, is_typed: bool = True, referenced: Collection[str] = ()
+    ) -> None:
+        self.binder = Binder(secret=secret, referenced=referenced)
         """Binds the members of unions, which are known only once the layers are merged."""
         self._secret = secret
         self._is_typed = is_typed
@@ -267,8 +272,20 @@ class Converter:
     def _of_pydantic(self, error: dict[str, Any], path: str, *, hidden: bool) -> str:
         for step in error["loc"]:
             path = child_path(path, step if step in self._declared else self.binder.shown(step))
-        why = error["type"].replace("_", " ") if hidden else f"{error['msg']:.{_CHECK_CHARS_MAX}}"
+        why = f"{_without_input(error) if hidden else error['msg']:.{_CHECK_CHARS_MAX}}"
         return f"{path}: {why}" if path else why
+
+
+def _without_input(error: dict[str, Any]) -> str:
+    """Return pydantic's message for an error, built only from what the model itself declares."""
+    # The program has loaded pydantic, or there would be no such error.
+    known_error = sys.modules["pydantic_core"].PydanticKnownError
+    declared = {key: value for key, value in error.get("ctx", {}).items() if key in _CONSTRAINTS}
+    try:
+        return str(known_error(error["type"], declared or None).message())
+    except KeyError, TypeError:
+        # The type is the program's own, or its message needs a part of the input.
+        return f"it fails the check {error['type']} (the details are not shown: they may be secret)"
 
 
 def _split(text: str) -> list[str]:

@@ -19,6 +19,8 @@ from ssgovern.sdk.configuration.tree import (
 
 _START = re.compile(r"\\?\$\{")
 _BRACE = re.compile(r"[{}:]")
+_NAME = re.compile(r"(?<!\\)\$\{([^${}:]{1,200})[:}]")
+_STEP_END = re.compile(r"[.\[]|\Z")
 
 
 class Placeholders:
@@ -32,6 +34,17 @@ class Placeholders:
         self._secret = secret
         self._length = 0
         self._variables_used = 0
+
+    def referenced_paths(self) -> set[str]:
+        """Return the relaxed paths that other keys' placeholders name, and their sections."""
+        names = {
+            name
+            for path, value in self._values.items()
+            if isinstance(value, str)
+            for name in map(relaxed, _NAME.findall(value))
+            if name != path and name in self._values
+        }
+        return {name[: end.start()] for name in names for end in _STEP_END.finditer(name)}
 
     def resolved(self, tree: Any) -> Any:
         """Return a tree without placeholders. Raises InvalidArgumentError."""

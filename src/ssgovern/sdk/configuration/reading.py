@@ -133,25 +133,31 @@ class Reader[T]:
     def _value(self, layers: Sequence[Parsed], *, is_layered: bool) -> tuple[T, list[Any]]:
         secret = any(each.version.secret for each in layers)
         selected = self._selected(layers, secret=secret)
+        placeholders = None
+        if self._variables is not None:
+            active = [document for documents in selected for document in documents]
+            placeholders = Placeholders(self._variables, active, secret=secret)
+        referenced = set() if placeholders is None else placeholders.referenced_paths()
         trees = []
         for layer, documents in zip(layers, selected, strict=True):
             try:
-                trees.append(self._bound(layer, documents))
+                trees.append(self._bound(layer, documents, referenced))
             except InvalidArgumentError as error:
                 if not is_layered:
                     raise
                 raise InvalidArgumentError(f"{layer.name}: {error.message}") from None
         tree = merged(each for each in trees if each is not EMPTY) if is_layered else trees[0]
-        if self._variables is not None:
-            documents = [document for each in selected for document in each]
-            tree = Placeholders(self._variables, documents, secret=secret).resolved(tree)
+        if placeholders is not None:
+            tree = placeholders.resolved(tree)
         elif not self._may_keep_placeholders:
             _refuse_placeholders(tree, secret=secret)
-        converter = Converter(secret=secret)
+        converter = Converter(secret=secret, referenced=referenced)
         value = converter.convert(tree, self._hint)
         if converter.binder.unknown:
             names = " + ".join(f"{each.name} version {each.version.version}" for each in layers)
-            _logger.warning("%s %s", names, self._undeclared(converter.binder.unknown))
+            _logger.warning(
+                "%s %s", names, self._undeclared(converter.binder.unknown, secret=secret)
+            )
         return value, trees
 
     def _selected(self, layers: Sequence[Parsed], *, secret: bool) -> list[list[Any]]:
@@ -195,7 +201,7 @@ class Reader[T]:
         bound = Binder(secret=True).bound(spring.without_condition(document), self._kind)
         return any(not isinstance(value, dict) for _, value in walk(bound))
 
-    def _bound(self, layer: Parsed, documents: list[Any]) -> Any:
+    def _bound(self, layer: Parsed, documents: list[Any], referenced: set[str]) -> Any:
         """Return the one tree of a version's documents, and check its undeclared keys."""
         needs_keys = self._kind.form in ("record", "mapping") and not self._kind.has_reader
         if needs_keys and layer.version.type == "text":
@@ -203,7 +209,7 @@ class Reader[T]:
                 "the item has the type text, which has no keys: publish it with `--type yaml`,"
                 " json, toml or properties"
             )
-        binder = Binder(secret=layer.version.secret)
+        binder = Binder(secret=layer.version.secret, referenced=referenced)
         wants_series = self._kind.form == "list" and layer.version.type == "yaml"
         if spring.is_series(documents) or (
             wants_series and documents and isinstance(documents[0], dict)
@@ -216,14 +222,16 @@ class Reader[T]:
                 " another program, also set the field, or declare the key"
             )
         if binder.unknown:
-            layer.warn(self._undeclared(binder.unknown))
+            layer.warn(self._undeclared(binder.unknown, secret=layer.version.secret))
             layer.misspelt.update(dict.fromkeys(binder.misspelt))
         return merged(bound) if len(bound) > 1 else next(iter(bound), EMPTY)
 
-    def _undeclared(self, keys: Sequence[str]) -> str:
+    def _undeclared(self, keys: Sequence[str], *, secret: bool) -> str:
         more = f" and {len(keys) - _KEYS_SHOWN} more" if len(keys) > _KEYS_SHOWN else ""
         name = getattr(self._hint, "__name__", "the model")
-        return f"has keys that {name} does not declare: {', '.join(keys[:_KEYS_SHOWN])}{more}"
+        listed = ", ".join(keys[:_KEYS_SHOWN]) + more
+        why_hidden = " (the keys of a secret item are not logged)" if secret else ""
+        return f"has keys that {name} does not declare: {listed}{why_hidden}"
 
 
 def _refuse_placeholders(tree: Any, *, secret: bool) -> None:

@@ -377,6 +377,51 @@ def test_misspelt_keys_are_reported_at_any_depth_and_in_any_layer(
     ]
 
 
+def test_a_key_that_a_placeholder_reads_is_not_reported(
+    record: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A key whose placeholder names only the key itself is still unused."""
+    items = {"db.yaml": "db: {pass-word: x}\nport: ${PORT:80}", "top.yaml": "url: ${db.password}"}
+    assert layered(items, record(url=str), variables={}).url == "x"
+    assert caplog.messages == ["db.yaml: version 1 has keys that Settings does not declare: port"]
+
+
+def test_the_warning_about_a_secret_says_why_it_names_no_key(
+    record: Any, caplog: pytest.LogCaptureFixture
+) -> None:
+    read("url: a\nhunter2: b", record(url=str), secret=True)
+    assert caplog.messages == [
+        (
+            "app.yaml: version 1 has keys that Settings does not declare: <name hidden>"
+            " (the keys of a secret item are not logged)"
+        )
+    ]
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        (
+            "size: hunter2",
+            "size: Input should be a valid integer, unable to parse string as an integer",
+        ),
+        ("size: -77", "size: Input should be greater than 0"),
+        (
+            "id: hunter2",
+            "id: it fails the check uuid_parsing (the details are not shown: they may be secret)",
+        ),
+    ],
+)
+def test_a_secret_value_that_pydantic_rejects_is_explained_and_not_quoted(
+    text: str, expected: str
+) -> None:
+    class Settings(pydantic.BaseModel):
+        size: int = pydantic.Field(default=1, gt=0)
+        id: UUID | None = None
+
+    assert fault_of(text, Settings, secret=True) == expected
+
+
 @pytest.mark.parametrize(
     "text",
     ["timout: 1", "timeuot: 1", "Time-outs: 1", "timeoud: 1", "pol.size: 1", "pool: {szie: 1}"],

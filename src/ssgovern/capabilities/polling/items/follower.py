@@ -208,7 +208,7 @@ class ItemsFollower(PollingSubscriber):
         elif not is_applying and version is not None:
             if version.secret or not rejection:
                 # The reason may quote the secret, and needs no right to be seen.
-                rejection = f"version {version.version}: see the program's log"
+                rejection = f"version {version.version} does not fit. The program's log says why"
             use.confirmed = Confirmation(state.at, Usage(use.version, rejection, version.revision))
 
 
