@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import closing
 from types import SimpleNamespace
 from typing import Any
 
@@ -99,6 +100,21 @@ def test_the_origin_of_the_errors_is_named(stores: Stores, on: str, expected: An
     alarm = AlarmFacts(namespace="default", service="books", name="errors", on=on)
     asker = SimpleNamespace(ask=ask, now_ms=NOW_MS)
     assert asyncio.run(origin_of_errors(asker, alarm, NOW_MS)) == expected
+
+
+def test_a_failing_callee_is_named_even_if_it_logs_no_exception(tmp_path: Any) -> None:
+    with closing(Stores(tmp_path)) as stores:
+        incoming = calls("", [0.1] * 30, AT_MS, is_incoming=True, status_class=5)
+        failing = calls("products", [0.1] * 30, AT_MS, status_class=5)
+        healthy = calls("users", [0.1] * 30, AT_MS, status_class=2)
+        stores.send("report", report("cart", calls=[incoming, failing, healthy]))
+
+        async def ask(query: Any) -> Any:
+            return stores.ask(query)
+
+        alarm = AlarmFacts(namespace="default", service="cart", name="errors")
+        asker = SimpleNamespace(ask=ask, now_ms=NOW_MS)
+        assert asyncio.run(origin_of_errors(asker, alarm, NOW_MS)) == {"callee": "products"}
 
 
 def test_a_member_is_remembered_after_it_has_left(tmp_path: Any) -> None:

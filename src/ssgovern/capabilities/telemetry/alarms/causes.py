@@ -72,10 +72,15 @@ async def involved_callees(
 
 
 async def origin_of_errors(asker: Asker, alarm: AlarmFacts, fired_ms: int) -> dict[str, str]:
-    """Return the `instance` and the `version` with nearly all errors, unless they serve alone."""
+    """Return a `callee` that fails too, and the `instance` and `version` with nearly all errors.
+
+    An instance or a version that serves alone is left out.
+    """
     scope = _around(asker, alarm, fired_ms, _FAILING_MS)
+    graph = await asker.ask(ranking.graph_query(scope, alarm.service))
+    chain = ranking.failure_chain(graph, alarm.service)
+    origin = {"callee": chain[0]} if chain else {}
     scope |= {"service": alarm.service, "top": 2_000}
-    origin: dict[str, str] = {}
     for by in ("instance", "version") if alarm.on != "instance" else ():
         groups = (await asker.ask(queries.BreakdownQuery(**scope, by=by))).groups
         worst = max(groups, key=lambda group: group.errors, default=None)

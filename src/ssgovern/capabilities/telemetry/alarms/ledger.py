@@ -124,7 +124,8 @@ class AlarmEvent(AlarmFacts):
     recent_changes: list[RecentChange] = Field(default=[], description="only in messages")
     exceptions: dict[str, str] = Field(default={}, description="types by service; only in messages")
     origin: dict[str, str] = Field(
-        default={}, description="the `instance` or `version` with the errors; only in messages"
+        default={},
+        description="the `callee`, `instance` or `version` with the errors; only in messages",
     )
     lacks_changes: bool = Field(default=False, description="`recent_changes` may be incomplete")
     messages: list[AlarmMessage] = []

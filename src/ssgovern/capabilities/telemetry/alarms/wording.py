@@ -8,6 +8,7 @@ from urllib.parse import urlencode
 from ssgovern.bilingual import Catalog, Language, Text
 from ssgovern.capabilities.telemetry.alarms.ledger import EVERY, AlarmEvent, AlarmFacts
 from ssgovern.model import DEFAULT_NAMESPACE
+from ssgovern.sdk.rules.language.items import gateway_of_records
 
 ALARMS_PATH, ALARM_PATH = "/telemetry/alarms", "/telemetry/alarm"
 _AFTER_MS = 15 * 60_000
@@ -198,7 +199,10 @@ def place_text(alarm: AlarmFacts, language: Language = "en") -> str:
     """Return the service that an alarm is about, followed by its subject, if any."""
     english = alarm.on if alarm.on in ("route", "version") else "on"
     joint = Text(english, word_text(alarm.on or "instance", "zh")).of(language)
-    names = (each for each in (alarm.service, alarm.subject) if each not in ("", EVERY))
+    service = alarm.service
+    if gateway := gateway_of_records(service):
+        service = Text(f"{gateway} (a gateway)", f"{gateway}（网关）").of(language)
+    names = (name for name in (service, alarm.subject) if name not in ("", EVERY))
     return f" {joint} ".join(names)
 
 
@@ -210,7 +214,8 @@ def reading_text(alarm: AlarmFacts, language: Language = "en") -> str:
     metric, (side, _, bound) = word_text(alarm.metric, language), alarm.condition.partition(" ")
     value = value or Text("unknown", "未知").of(language)
     when = Text(alarm.condition, f"{word_text(side, 'zh')} {bound}").of(language)
-    text = Text(f"{metric} is {value} (fires {when})", f"{metric} {value}（{when} 时触发）")
+    subject = "the number of available instances" if alarm.metric == "instances" else metric
+    text = Text(f"{subject} is {value} (fires {when})", f"{metric} {value}（{when} 时触发）")
     more = Text("; scale out by {}", "；需扩容 {} 个实例").of(language).format(alarm.scale_out)
     return text.of(language) + (more if alarm.scale_out else "")
 

@@ -118,6 +118,18 @@ def gateway_records(group: str, gateway: str) -> str:
     return f"{group}/{gateway}/processes"
 
 
+def gateway_of_records(service: str) -> str:
+    """Return the gateway whose records have this name, with its group unless that is the default.
+
+    Returns "" for any other service.
+    """
+    match service.split("/"):
+        case [group, gateway, "processes"]:
+            return gateway if group == DEFAULT_GROUP else f"{group}/{gateway}"
+        case _:
+            return ""
+
+
 def implied_rights(action: str, services: ServiceKey) -> Iterator[tuple[str, ServiceKey]]:
     """Yield the rights that come with the right `action` on some services.
 

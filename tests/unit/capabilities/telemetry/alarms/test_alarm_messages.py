@@ -37,6 +37,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import (
 )
 from ssgovern.errors import InvalidArgumentError
 from ssgovern.model.namespaces import NamedNamespace, NamespaceNames
+from ssgovern.sdk.rules.language.items import gateway_records
 
 NOW_MS = 1_800_000_000_000
 EVENT = AlarmEvent(
@@ -206,6 +207,25 @@ def test_a_message_says_that_changes_may_be_missing() -> None:
 def test_a_message_names_the_callees_exception_before_the_changes() -> None:
     event = EXPLAINED.model_copy(update={"exceptions": {"pay": "KeyError"}})
     assert draft_of("wecom", [event]).details(event)[0] == "commonest exception in pay: KeyError"
+
+
+def test_a_message_names_a_failing_callee_before_the_changes() -> None:
+    event = EXPLAINED.model_copy(update={"origin": {"callee": "products"}})
+    assert draft_of("wecom", [event]).details(event)[0] == "its calls to products are failing too"
+
+
+@pytest.mark.parametrize(("group", "name"), [("default", "edge"), ("shop", "shop/edge")])
+def test_a_stopped_gateway_is_named_as_a_gateway(group: str, name: str) -> None:
+    reading = {"metric": "instances", "condition": "below 1", "value": 0, "scale_out": 0}
+    facts = {"name": "down", "service": gateway_records(group, "edge"), "hint": ""}
+    assert (
+        draft_of("wecom", [EVENT.model_copy(update=facts | reading)])
+        .paragraphs()[0]
+        .startswith(
+            f"[ss-govern] FIRING warning: down, prod/{name} (a gateway):"
+            " the number of available instances is 0 (fires below 1)"
+        )
+    )
 
 
 def test_a_webhook_gets_notices_apart_from_events() -> None:

@@ -31,6 +31,7 @@ _VALID_MS = 5 * REFRESH_MS
 _MARK = "[ss-govern]"
 _SHOWN_CHARS_MAX = 200
 _ORIGINS = {
+    "callee": Text("its calls to {} are failing too", "它对 {} 的调用也在失败"),
     "instance": Text("nearly all errors come from the instance {}", "几乎所有错误都来自实例 {}"),
     "version": Text("nearly all errors come from the version {}", "几乎所有错误都来自版本 {}"),
 }
