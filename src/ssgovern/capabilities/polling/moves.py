@@ -1,4 +1,4 @@
-"""Moves programs that use `pollAll` to a node that has returned or was added (ADR 99).
+"""Moves programs that use `pollAll` to a node that has returned or was added.
 
 An answer with `move` names no target, because a program may know the nodes only by one name or
 through a load balancer. The node at which the program arrives tells the one that it came from.

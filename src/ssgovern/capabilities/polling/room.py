@@ -1,4 +1,4 @@
-"""How many polling programs a node accepts, and how fast (ADR 99).
+"""How many polling programs a node accepts, and how fast (ADR 79).
 
 Invariants: a program that the node serves is never refused for lack of room, and one token cannot
 take all of it. Polls leave connections free for renewals, registrations and the console.

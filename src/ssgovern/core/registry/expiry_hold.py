@@ -1,4 +1,4 @@
-"""Postpones expiry while some node of the cluster keeps clients waiting (ADR 79). Pure.
+"""Postpones expiry while some node of the cluster keeps clients waiting (ADR 138). Pure.
 
 A client that a node has turned away cannot send heartbeats, so its silence is no evidence that it
 is dead. Leases, TTL checks and the grace period of a closed connection all follow this one rule.

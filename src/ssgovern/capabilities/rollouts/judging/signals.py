@@ -1,8 +1,8 @@
 """The signals in a version's calls, and the test that the judge applies to them. Pure.
 
 There is one test, `likelihoods`: did more events fall on the bad side than the tolerated odds
-explain? It returns a likelihood ratio for each guess of how much worse the new version is. ADR 56
-explains the formula, and ADR 63 the two ways in which it is applied: to totals and to routes.
+explain? It returns a likelihood ratio for each guess of how much worse the new version is. ADR 63
+explains the formula, and the two ways in which it is applied: to totals and to routes.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Moves gRPC clients to other nodes: all before a clean stop, some after a node's return (ADR 79).
+"""Moves gRPC clients to other nodes: all before a stop, some after a node's return (ADR 139).
 
 A `ConnectResetRequest` makes a Java client connect to the next address in its list before it closes
 its old connection. The request names no target, because the client may know the nodes only by names

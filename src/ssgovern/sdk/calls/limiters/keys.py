@@ -1,4 +1,4 @@
-"""The values that an application supplies for limits to count by, such as a tenant (ADR 123).
+"""The values that an application supplies for limits to count by, such as a tenant (ADR 131).
 
 A rule names one as `key:NAME`. It is an argument of a guarded function, or the result of a
 registered function. Invariants: no header supplies a key; a value is never logged; the

@@ -1,1 +1,1 @@
-"""Who obeys which field of a traffic rule: one file for each enforcer (ADR 84)."""
+"""Who obeys which field of a traffic rule: one file for each enforcer (ADR 72)."""

@@ -1,4 +1,4 @@
-"""What nodes tell each other about the load on their ports (ADR 79).
+"""What nodes tell each other about the load on their ports (ADR 138).
 
 An overloaded node sends its state to all nodes every second, because any of them may be the primary
 of its clients' leases. A node with polling programs does so every ten seconds, because waits must

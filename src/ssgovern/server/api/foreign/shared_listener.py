@@ -1,4 +1,4 @@
-"""One process's listener on a TCP port that all processes of a machine share (ADR 79).
+"""One process's listener on a TCP port that all processes of a machine share (ADR 41).
 
 The kernel divides new connections among the processes that listen. Invariant: a process that is not
 ready listens only while no sibling is ready, so that the port never closes altogether.

@@ -4,7 +4,7 @@ The current keys follow from the cluster secret, so all nodes agree on them; a n
 makes its own.
 
 Invariant: a key that is no longer current is accepted until its last ticket has expired, also after
-a restart, because most Nacos clients do not log in again when a ticket is rejected (ADR 36).
+a restart, because most Nacos clients do not log in again when a ticket is rejected (ADR 128).
 """
 
 from __future__ import annotations

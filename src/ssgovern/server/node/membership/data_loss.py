@@ -1,4 +1,4 @@
-"""Tracks this node's data loss until the cluster knows of it (ADR 9, "My log is not intact").
+"""Tracks this node's data loss until the cluster knows of it (ADR 9).
 
 Owns `damaged.json` while the node runs. Invariant: the list of damaged shards is cleared only after
 the controller has accepted a registration that includes it. The flag for lost Raft state is cleared

@@ -1,7 +1,7 @@
 """Finds peers that have moved, while there is no controller to record their new addresses.
 
 The metadata is the authority on addresses, but changing it needs a majority, which cannot meet at
-addresses that are all out of date (ADR 66). Invariants:
+addresses that are all out of date (ADR 137). Invariants:
 - Another address replaces the recorded one only while this node has no controller, the recorded
   one fails, and the peer has passed the handshake at the other one.
 - A node that a peer rejects as a copy looks for nobody, so copies of a running cluster's
