@@ -195,13 +195,17 @@ def alarm_path(alarm: AlarmFacts, at_ms: int = 0) -> str:
     return f"{ALARM_PATH}?{urlencode({key: each for key, each in given.items() if each})}"
 
 
+def service_text(service: str, language: Language = "en") -> str:
+    """Return a service's name, or the name of the gateway whose records the service holds."""
+    gateway = gateway_of_records(service)
+    return Text(f"{gateway} (a gateway)", f"{gateway}（网关）").of(language) if gateway else service
+
+
 def place_text(alarm: AlarmFacts, language: Language = "en") -> str:
     """Return the service that an alarm is about, followed by its subject, if any."""
     english = alarm.on if alarm.on in ("route", "version") else "on"
     joint = Text(english, word_text(alarm.on or "instance", "zh")).of(language)
-    service = alarm.service
-    if gateway := gateway_of_records(service):
-        service = Text(f"{gateway} (a gateway)", f"{gateway}（网关）").of(language)
+    service = service_text(alarm.service, language)
     names = (name for name in (service, alarm.subject) if name not in ("", EVERY))
     return f" {joint} ".join(names)
 

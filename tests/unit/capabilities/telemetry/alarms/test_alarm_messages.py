@@ -217,15 +217,17 @@ def test_a_message_names_a_failing_callee_before_the_changes() -> None:
 @pytest.mark.parametrize(("group", "name"), [("default", "edge"), ("shop", "shop/edge")])
 def test_a_stopped_gateway_is_named_as_a_gateway(group: str, name: str) -> None:
     reading = {"metric": "instances", "condition": "below 1", "value": 0, "scale_out": 0}
-    facts = {"name": "down", "service": gateway_records(group, "edge"), "hint": ""}
-    assert (
-        draft_of("wecom", [EVENT.model_copy(update=facts | reading)])
-        .paragraphs()[0]
-        .startswith(
+    records = gateway_records(group, "edge")
+    change = RecentChange(time_ms=NOW_MS, service=records, text=("instances registered", "注册"))
+    facts = {"name": "down", "service": records, "hint": "", "recent_changes": [change]}
+    [message] = draft_of("wecom", [EVENT.model_copy(update=facts | reading)]).paragraphs()
+    assert message.splitlines()[:2] == [
+        (
             f"[ss-govern] FIRING warning: down, prod/{name} (a gateway):"
             " the number of available instances is 0 (fires below 1)"
-        )
-    )
+        ),
+        f"- at about the same time, {name} (a gateway): instances registered",
+    ]
 
 
 def test_a_webhook_gets_notices_apart_from_events() -> None:

@@ -18,6 +18,7 @@ from ssgovern.capabilities.telemetry.alarms.ledger import AlarmEvent, QueuedNoti
 from ssgovern.capabilities.telemetry.alarms.wording import (
     ALARMS_PATH,
     alarm_path,
+    service_text,
     span_text,
     summary_text,
     title_text,
@@ -82,7 +83,8 @@ class MessageDraft(NamedTuple):
             when = Text(f"{span} earlier", f"告警前 {span}")
             if change.time_ms >= entry.fired_ms:
                 when = Text("at about the same time", "几乎同时")
-            what = ": ".join(filter(None, (change.service, Text(*change.text).of(language))))
+            service = service_text(change.service, language)
+            what = ": ".join(filter(None, (service, Text(*change.text).of(language))))
             undo = self.link(change.path) or change.undo_command
             verb = Text("undo", "撤销") if change.undo_command else Text("see", "查看")
             way_back = undo and f" | {verb.of(language)}: {undo}"
