@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
-from ssgovern.collector.ingest.addresses import RecentTable
+from ssgovern.collector.ingest.caches import RecentTable
 from ssgovern.errors import (
     ConfigError,
     PermissionDeniedError,

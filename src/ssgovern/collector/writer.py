@@ -23,6 +23,7 @@ from ssgovern.capabilities.telemetry.settings import TelemetrySettings
 from ssgovern.collector.forwarding import ForwardedRequest, OtlpForwarder
 from ssgovern.collector.ingest.addresses import AddressBook
 from ssgovern.collector.ingest.batch import LossName, TelemetryBatch
+from ssgovern.collector.ingest.caches import clear_sender_caches
 from ssgovern.collector.ingest.deliveries import (
     TelemetryDelivery,
     plain_body,
@@ -107,7 +108,7 @@ class TelemetryWriter:
         self.overloads = CountGaps()
         """When ordinary records were only counted. Only the writer's thread adds to it."""
         self.disk_bytes = 0
-        self._maintained_s = 0
+        self._maintained_s = self._cleared_s = 0
         self._dropped_s: dict[str, int] = {}
         """When each of `_REMEDIES` last applied. It is replaced whole, for other threads."""
 
@@ -335,7 +336,7 @@ class TelemetryWriter:
         self._commit_deferred(now_s, _DEFERRED_S)
         since_s = now_s - limits.TELEMETRY_DROPPING_S
         self._dropped_s = {why: at_s for why, at_s in self._dropped_s.items() if at_s > since_s}
-        self.totals.expire(now_s)
+        self._forget_idle(now_s)
         if self._forwarder is not None:
             self.lose(self._forwarder.take_losses())
         counts_bytes = self.counts.disk_bytes
@@ -355,7 +356,29 @@ class TelemetryWriter:
             self.metrics.maintain(now_s)
         except SsGovernError as error:
             self._note("metrics", error.message)
+        # A checkpoint that finds the disk full would close its store.
+        if self._free_bytes() >= settings.free_bytes:
+            self._release_memory(now_s)
         self.disk_bytes = counts_bytes + self.records.disk_bytes + self.metrics.disk_bytes
+
+    def _forget_idle(self, now_s: int) -> None:
+        self.totals.expire(now_s)
+        self.book.expire(now_s)
+        self._arrivals.expire(now_s)
+        if abs(now_s - self._cleared_s) >= limits.TELEMETRY_RELEASE_S:
+            clear_sender_caches()
+            self._cleared_s = now_s
+
+    def _release_memory(self, now_s: int) -> None:
+        for what, release in (
+            ("counts", self.counts.database.release_memory),
+            ("spans and logs", self.records.release_memory),
+            ("metrics", self.metrics.database.release_memory),
+        ):
+            try:
+                release(now_s)
+            except SsGovernError as error:
+                self._note(what, error.message)
 
     def close(self) -> None:
         """Stop forwarding, record how many items were not forwarded, and close the stores."""

@@ -92,6 +92,12 @@ TELEMETRY_JOINED_SPANS_MAX = 100_000
 """How many recent spans a collector remembers. It matches the client span and the server span of a
 call to learn which service answers at the called address.
 """
+TELEMETRY_JOIN_S = 600
+"""The least time that such a span waits for the other span of its call."""
+TELEMETRY_SENDER_IDLE_S = 3_600
+"""The least time that a collector remembers a silent process, its totals, or an unused address."""
+TELEMETRY_RELEASE_S = 300
+"""How often a collector empties its caches and those of its databases."""
 TELEMETRY_QUERY_MS = 10_000
 """Timeout of one query to a telemetry store. A node waits twice as long for the collector."""
 TELEMETRY_QUERIES_MAX = 32

@@ -12,9 +12,9 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Hashable
-from functools import lru_cache
 
 from ssgovern.capabilities.telemetry import limits
+from ssgovern.collector.ingest.caches import RecentTable, sender_cache
 from ssgovern.model.hosts import is_loopback
 from ssgovern.sdk.telemetry.abandoned import AbandonedCalls
 
@@ -31,30 +31,7 @@ Another service may have taken the address over in the meantime.
 """
 
 
-class RecentTable[K, V]:
-    """A bounded table that forgets its oldest keys.
-
-    It holds at most `most` keys, and always keeps the `most // 2` keys that were written last.
-    """
-
-    def __init__(self, most: int) -> None:
-        self._half = most // 2
-        self._new: dict[K, V] = {}
-        self._old: dict[K, V] = {}
-
-    def get(self, key: K) -> V | None:
-        """Return a key's value, or None."""
-        found = self._new.get(key)
-        return self._old.get(key) if found is None else found
-
-    def put(self, key: K, value: V) -> None:
-        """Set a key's value."""
-        if len(self._new) >= self._half:
-            self._old, self._new = self._new, {}
-        self._new[key] = value
-
-
-@lru_cache(32_768)
+@sender_cache(32_768)
 def _place_of(sender: str) -> str:
     # Processes reach a collector on their own machine by IPv4 or by IPv6.
     return socket.gethostname() if is_loopback(sender) else sender
@@ -91,6 +68,14 @@ class AddressBook:
         Calls that arrived earlier were stored with the address as their callee. An entry stays here
         until the store has replaced the address with the service's name in those calls.
         """
+
+    def expire(self, now_s: int) -> None:
+        """Forget the spans that found no partner, and the processes and addresses that are gone."""
+        for spans in (self._clients, self._servers):
+            spans.expire(now_s, limits.TELEMETRY_JOIN_S)
+        of_processes = self.spawning, self.consuming, self.marks, self.abandoned
+        for table in (self._services, self._machines, *of_processes):
+            table.expire(now_s, limits.TELEMETRY_SENDER_IDLE_S)
 
     def machine_at(self, sender: str, named: str) -> str:
         """Return the machine of a process that sends from the address `sender`.

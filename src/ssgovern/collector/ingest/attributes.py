@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 from collections.abc import Callable, Iterable, Mapping, MutableSequence, Sequence
-from functools import lru_cache
 from typing import NamedTuple
 
 from opentelemetry.proto.common.v1.common_pb2 import AnyValue, KeyValue
@@ -21,6 +20,7 @@ from ssgovern.collector.ingest.batch import (
     service_name,
     short,
 )
+from ssgovern.collector.ingest.caches import sender_cache
 from ssgovern.model import DEFAULT_NAMESPACE
 from ssgovern.sdk.telemetry.limits import TELEMETRY_VALUE_CHARS_MAX
 from ssgovern.sdk.telemetry.log_text import cut
@@ -165,7 +165,7 @@ def point_attributes(attributes: Sequence[KeyValue], check: CheckCount) -> Point
     return _of_point(attributes, check)
 
 
-@lru_cache(16_384)
+@sender_cache(16_384)
 def _cached_point(encoded: tuple[bytes, ...]) -> tuple[PointAttributes, int]:
     counts: list[int] = []
     return _of_point(map(KeyValue.FromString, encoded), counts.append), sum(counts)
@@ -205,7 +205,7 @@ def resource_fields(resource: Resource, check: CheckCount) -> ResourceFields:
     return found
 
 
-@lru_cache(16_384)
+@sender_cache(16_384)
 def _cached_resource(encoded: bytes) -> tuple[ResourceFields, int]:
     counts: list[int] = []
     return _of_resource(Resource.FromString(encoded), encoded, counts.append), sum(counts)

@@ -14,6 +14,7 @@ from typing import NamedTuple
 from ssgovern import limits
 from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.capabilities.telemetry.answers import CallView, Sign
+from ssgovern.collector.ingest.caches import sender_cache
 from ssgovern.collector.ingest.fields import EMITTER
 from ssgovern.collector.ingest.metric_points import SentPoint
 from ssgovern.collector.ingest.span_table import SpanTable
@@ -71,7 +72,7 @@ def _id_of(emitter: Emitter) -> int:
     return hashed(repr(emitter).encode())
 
 
-_cached_id_of = lru_cache(16_384)(_id_of)
+_cached_id_of = sender_cache(16_384)(_id_of)
 
 
 @lru_cache(1_024)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from functools import lru_cache
 from typing import NamedTuple
 from urllib.parse import urlsplit
 
@@ -16,6 +15,7 @@ from opentelemetry.proto.trace.v1.trace_pb2 import Span
 
 from ssgovern.collector.ingest.attributes import texts_of
 from ssgovern.collector.ingest.batch import service_name, short
+from ssgovern.collector.ingest.caches import sender_cache
 from ssgovern.model import instance_id
 from ssgovern.sdk.calls.records.counts import ABANDONED, NOT_MODIFIED, STATUS_CLASSES
 from ssgovern.wire.pb.otlp_views_pb2 import SpanFieldsView
@@ -157,7 +157,7 @@ def _call_of(naming: bytes) -> SpanCall:
     )
 
 
-_cached_call_of = lru_cache(maxsize=16_384)(_call_of)
+_cached_call_of = sender_cache(16_384)(_call_of)
 
 
 def _status_class(http: str, rpc: str) -> int:
@@ -184,7 +184,7 @@ def address_in_url(encoded: bytes) -> str:
     return ""
 
 
-@lru_cache(maxsize=4096)
+@sender_cache(4_096)
 def _address_of_origin(origin: str) -> str:
     try:
         parts = urlsplit(origin)

@@ -13,7 +13,8 @@ from typing import Literal, NamedTuple
 from opentelemetry.proto.collector.logs.v1.logs_service_pb2 import ExportLogsServiceRequest
 from opentelemetry.proto.logs.v1.logs_pb2 import LogRecord
 
-from ssgovern.collector.ingest.addresses import AddressBook, RecentTable
+from ssgovern.capabilities.telemetry import limits
+from ssgovern.collector.ingest.addresses import AddressBook
 from ssgovern.collector.ingest.attributes import (
     cut_texts,
     emitter_of,
@@ -29,6 +30,7 @@ from ssgovern.collector.ingest.batch import (
     hashed,
     short,
 )
+from ssgovern.collector.ingest.caches import RecentTable
 from ssgovern.collector.ingest.instance_names import under_registered_id
 from ssgovern.collector.ingest.sampling import is_sampled
 from ssgovern.sdk.telemetry import log_text
@@ -189,6 +191,10 @@ class ArrivalOrder:
 
     def __init__(self) -> None:
         self._last_ids: RecentTable[tuple[int, int, int], int] = RecentTable(_RECENT_TIMES_MAX)
+
+    def expire(self, now_s: int) -> None:
+        """Forget the times that no sender uses any more."""
+        self._last_ids.expire(now_s, limits.TELEMETRY_SENDER_IDLE_S)
 
     def apply(self, batch: TelemetryBatch) -> None:
         """Let the ids of a request's lines follow those of earlier ones. It must be no repeat."""

@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 from dataclasses import dataclass, field
 
-from ssgovern.collector.ingest.addresses import RecentTable
+from ssgovern.capabilities.telemetry.limits import TELEMETRY_SENDER_IDLE_S
 from ssgovern.collector.ingest.batch import LossName
+from ssgovern.collector.ingest.caches import RecentTable
 from ssgovern.collector.ingest.deliveries import Signal, TelemetryDelivery
 from ssgovern.collector.intake import Intake
 from ssgovern.collector.skywalking import limits
@@ -67,6 +68,7 @@ class AgentBacklog:
         """Store the waiting messages regularly, until cancelled."""
         while True:
             await asyncio.sleep(limits.FLUSH_MS / 1000.0)
+            self._agents.expire(int(asyncio.get_running_loop().time()), TELEMETRY_SENDER_IDLE_S)
             await self.flush()
 
     async def flush(self) -> None:

@@ -23,7 +23,7 @@ from typing import NamedTuple
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.answers import CallView
-from ssgovern.collector.ingest.addresses import AddressPlace, RecentTable
+from ssgovern.collector.ingest.addresses import AddressPlace
 from ssgovern.collector.ingest.batch import (
     FAILED_CLASSES,
     INTERVAL_S,
@@ -36,6 +36,7 @@ from ssgovern.collector.ingest.batch import (
     TelemetryBatch,
     add_histogram,
 )
+from ssgovern.collector.ingest.caches import RecentTable
 from ssgovern.collector.ingest.fields import EMITTER, TIME_US
 from ssgovern.collector.ingest.span_table import Column
 from ssgovern.collector.store.columns import append_columns
@@ -435,7 +436,10 @@ class CountStore:
         self._places.expire(now_s)
         for names in self._names.tables.values():
             names.expire(now_s)
+        self._totals.expire(now_s, limits.TELEMETRY_SENDER_IDLE_S)
         with self.database.writing() as connection:
+            self._digests.expire(now_s, DIGEST_KEPT_S)
+            self._reporters.expire(now_s, _REPORTER_KEPT_S)
             if self.outages is not None and self._rolled_s.get(_ALIVE) != now_s // _ALIVE_EVERY_S:
                 self._note_alive(connection, self.outages, now_s)
                 self._rolled_s[_ALIVE] = now_s // _ALIVE_EVERY_S

@@ -12,7 +12,7 @@ from __future__ import annotations
 import os
 import threading
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -37,8 +37,8 @@ _INTERRUPT_S = 0.05
 class Database:
     """A collector's DuckDB database.
 
-    `prepare` is called each time the database has been opened. Only one thread may call `writing`
-    and `close`.
+    `prepare` is called each time the database has been opened. Only one thread may call `writing`,
+    `release_memory` and `close`.
     """
 
     def __init__(
@@ -59,6 +59,7 @@ class Database:
         self._appenders: dict[str, Any] = {}
         self._readers: list[Connection] = []
         self._is_paused = False
+        self._released_s: int | None = None
         self._changed = threading.Condition()
 
     @contextmanager
@@ -109,6 +110,33 @@ class Database:
                 self._changed.wait(_INTERRUPT_S)
         if connection is not None:
             connection.close()
+
+    def release_memory(self, now_s: int, *, checkpoints: bool = True) -> None:
+        """Free what DuckDB holds, every `TELEMETRY_RELEASE_S` and as soon as no read is running.
+
+        DuckDB keeps new rows until its log is full, and cached blocks until it reaches its memory
+        limit. Outside that limit, each of its eight eviction queues keeps about 32,000 entries of
+        buffers that are long gone. A quiet collector would take weeks to fill all of these.
+
+        Without `checkpoints`, new rows stay. Raises StorageFailedError.
+        """
+        if self._released_s is None:
+            self._released_s = now_s
+        if abs(now_s - self._released_s) < limits.TELEMETRY_RELEASE_S:
+            return
+        # The lock keeps new reads out, which would fail under the lowered limit.
+        with self._changed:
+            if self._connection is None or self._readers:
+                return
+            self._released_s = now_s
+            with self.writing() as connection:
+                if checkpoints:
+                    connection.checkpoint()
+                # DuckDB has no command for this. It empties its queues in search of blocks to
+                # evict, and then rejects the limit if any block must stay.
+                with suppress(duckdb.OutOfMemoryException):
+                    connection.execute("set memory_limit = '0B'")
+                connection.execute(f"set memory_limit = '{self._config['memory_limit']}'")
 
     @property
     def has_readers(self) -> bool:

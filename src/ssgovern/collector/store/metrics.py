@@ -15,8 +15,8 @@ from pathlib import Path
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.capabilities.telemetry.settings import TelemetrySettings
-from ssgovern.collector.ingest.addresses import RecentTable
 from ssgovern.collector.ingest.batch import TelemetryBatch
+from ssgovern.collector.ingest.caches import RecentTable
 from ssgovern.collector.ingest.metric_points import EXPORTS
 from ssgovern.collector.store.columns import append_columns
 from ssgovern.collector.store.counts import DIGEST_KEPT_S, FIRST_NUMBER, marks_of
@@ -123,6 +123,7 @@ class MetricStore:
         if not self.is_used:
             return
         with self.database.writing() as connection:
+            self._digests.expire(now_s, DIGEST_KEPT_S)
             for level in ROLLED:
                 if self._is_due(level.name, now_s // level.step_s):
                     self._roll(connection, level.name, level.step_s)

@@ -129,6 +129,9 @@ class RecordStore(Protocol):
         This method is called before the others, and then every few seconds.
         """
 
+    def release_memory(self, now_s: int) -> None:
+        """Free the memory of caches, if that is due."""
+
     def search_spans(self, scope: QueryScope, query: TracesQuery, limit: int) -> list[StoredSpan]:
         """Return the first spans that match, in the query's order.
 

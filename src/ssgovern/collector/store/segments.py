@@ -117,6 +117,11 @@ class DuckRecords:
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
         self.files.maintain(now_s, kept_s, bytes_max)
 
+    def release_memory(self, now_s: int) -> None:
+        # A file's rows leave memory when it is finished. Each earlier checkpoint would leave a
+        # small row group in it, with partly empty blocks.
+        self.database.release_memory(now_s, checkpoints=False)
+
     # --- reading ---------------------------------------------------------------------------
 
     def _to_read(self, table: str, scope: QueryScope) -> list[tuple[RecordFile, str]]:

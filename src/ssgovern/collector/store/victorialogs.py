@@ -27,7 +27,6 @@ from ssgovern.capabilities.telemetry.queries import (
     RecordsQuery,
     TracesQuery,
 )
-from ssgovern.collector.ingest.addresses import RecentTable
 from ssgovern.collector.ingest.batch import (
     SPAN_ID,
     TRACE_ID,
@@ -35,6 +34,7 @@ from ssgovern.collector.ingest.batch import (
     TelemetryBatch,
     hashed,
 )
+from ssgovern.collector.ingest.caches import RecentTable
 from ssgovern.collector.ingest.fields import EMITTER, TIME_US
 from ssgovern.collector.ingest.logs import SEVERITIES
 from ssgovern.collector.store.database import QueryScope, regex_of
@@ -110,7 +110,11 @@ class VictoriaRecords:
         self._failure = ""
 
     def maintain(self, now_s: int, kept_s: int, bytes_max: int) -> None:
-        """Do nothing: VictoriaLogs deletes by its own settings."""
+        """Delete nothing: VictoriaLogs deletes by its own settings."""
+        self._written_s.expire(now_s, _EMITTER_REPEAT_S)
+
+    def release_memory(self, now_s: int) -> None:
+        """Do nothing: the records are in another process."""
 
     def notable_traces(self, scope: QueryScope, around_us: int, slow_ms: int) -> list[NotableTrace]:
         """Return none: only collectors with files of their own keep each other's traces whole."""
