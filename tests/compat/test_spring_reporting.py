@@ -27,8 +27,10 @@ from installers.telemetry import is_installed
 from support.nacos_clients import nacos_port
 from support.ports import free_port
 from support.proxies import get
-from support.telemetry import CollectorProcess
+from support.telemetry import CollectorProcess, now_ms, span, spans_of
 from support.waiting import wait_until
+
+from ssgovern.sdk.telemetry.collectors import PROTOBUF
 
 pytestmark = [needs_spring, pytest.mark.timeout(1200)]
 
@@ -333,3 +335,22 @@ def test_beside_the_agent_everything_counts_once(watched: Watched, share: str) -
     assert (watched.counts(service=name), watched.counts("service", caller=name)) == counted
     runtimes = watched.ask("runtimes", service=name)["runtimes"]
     assert [each["instance"] for each in runtimes] == [f"127.0.0.1:{app.port}"]
+
+
+@pytest.mark.skipif(not is_installed("java"), reason="OpenTelemetry's agent is not installed")
+def test_beside_the_agent_an_idle_application_makes_no_calls(watched: Watched) -> None:
+    """The agent traces the starter's reports and meters before anything has marked its spans."""
+    env = watched.spring.site.env
+    env |= {"OTEL_TRACES_SAMPLER": "always_on", "OTEL_METRICS_EXPORTER": "none"}
+    try:
+        app = watched.start("idle", "boot3", having="actuator", traced_to=watched.collector.port)
+    finally:
+        del env["OTEL_METRICS_EXPORTER"]
+    becomes(lambda: bool(watched.ask("app-metrics", service="idle")["metrics"]), True)
+    app.stop()
+    # The collector stores requests in their order, so this span follows the agent's last batch.
+    url, last = f"http://127.0.0.1:{watched.collector.port}/v1/traces", span(at_ms=now_ms())
+    watched.http.post(url, content=spans_of("last", last), headers={"content-type": PROTOBUF})
+    becomes(lambda: len(watched.ask("traces", service="last")["traces"]), 1)
+    assert watched.counts("service", caller="idle") == {}
+    assert watched.ask("traces", service="idle")["traces"] == []

@@ -68,6 +68,8 @@ class CollectorMembership:
         self._admission: pb.AdmitCollectorResponse | None = None
         self._registered_proof: str | None = None
         self._peers: list[pb.CollectorAddress] = []
+        self.ports = frozenset[int]()
+        """The HTTP ports of all collectors. The set is replaced whole, for other threads."""
         self._asking: dict[bytes, asyncio.Event] = {}
         """The tokens without usable rights about which a node is being asked."""
         self._rights: RecentTable[bytes, _CachedRights] = RecentTable(
@@ -120,12 +122,14 @@ class CollectorMembership:
             metadata={**metadata, **proofs},
         )
         self._registered_proof, self.is_ready = proof, True
+        await self.peers()
 
     async def run(self) -> None:
         """Ask the cluster regularly to admit this collector again, until cancelled.
 
-        This is how the collector learns of changes to access control and to secrets. With a new
-        token it asks at once, because its registration is valid only as long as the old one.
+        This is how the collector learns of other collectors, and of changes to access control and
+        to secrets. With a new token it asks at once, because its registration is valid only as long
+        as the old one.
         """
         last_failure, faults = "", HourlyWarnings(log)
         new_token = self._client.credential.accepted
@@ -147,6 +151,8 @@ class CollectorMembership:
                 faults.fault(error.code, text, error)
             if not last_failure or self._admission is None:
                 await self._end_revoked_senders()
+            if not last_failure:
+                await self.peers()
 
     async def _end_revoked_senders(self) -> None:
         """End the connections whose token is no longer valid, or all if the collector's is not."""
@@ -190,6 +196,8 @@ class CollectorMembership:
             log.debug("using the last known collectors: %s", error)
         else:
             self._peers = [each for each in found if each.id != self.own.id]
+        ports = (port for one in (self.own, *self._peers) for port in (one.port, one.mapped_port))
+        self.ports = frozenset(filter(None, ports))
         return self._peers
 
     # --- senders ---------------------------------------------------------------------------

@@ -198,6 +198,7 @@ class Collector:
         self.writer = TelemetryWriter(
             counts, records, settings, lambda: directory.free_bytes, forwarder, claims
         )
+        self.writer.book.collector_ports = lambda: self.membership.ports
         readers = ThreadPoolExecutor(_QUERY_THREADS, "query")
         stack.callback(readers.shutdown, cancel_futures=True)
         thread = stack.enter_context(ThreadPoolExecutor(1, "writer"))

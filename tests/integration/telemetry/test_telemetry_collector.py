@@ -39,6 +39,7 @@ from support.disks import SmallDisk
 from support.forked import run_forked
 from support.processes import free_port
 from support.telemetry import (
+    CLIENT,
     CollectorProcess,
     Watched,
     calls,
@@ -330,3 +331,27 @@ def test_connections_leave_descriptors_for_the_stores(stack: ExitStack, tmp_path
     assert collector.process is not None
     process = psutil.Process(collector.process.pid)
     wait_until(lambda: process.num_fds() < 200)
+
+
+def test_an_export_to_a_collectors_port_is_no_call(stack: ExitStack, tmp_path: Path) -> None:
+    """A traced application may send its meters to one collector, and its spans to another."""
+    watched = Watched(stack, tmp_path)
+    first, second = (
+        CollectorProcess(tmp_path / name, watched.node.address, log=tmp_path / f"{name}.log")
+        for name in ("first", "second")
+    )
+    for count, collector in enumerate((first, second), 1):
+        collector.start()
+        stack.callback(collector.kill)
+        watched.collectors(count)
+    spans = (
+        span(CLIENT, {"url.full": f"http://{host}:{port}/v1/metrics"}, at_ms=now_ms())
+        for host, port in (("first", first.port), ("second", second.port), ("shop", 8080))
+    )
+    for exported in spans:
+        watched.http.post(
+            f"http://127.0.0.1:{second.port}/v1/traces",
+            content=spans_of("web", exported),
+            headers={"content-type": "application/x-protobuf"},
+        ).raise_for_status()
+    assert watched.edges() == {("web", "shop:8080"): 1}

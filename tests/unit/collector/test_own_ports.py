@@ -29,6 +29,7 @@ def http(path: str, key: str = "url.full") -> dict[str, str]:
     [
         http(f"{_API}/following/default?wait=5s"),
         http(f"{_API}/services/default/web/instances/10.0.0.1%3A80/lease"),
+        http(f"{_API}/services/default/web/election"),
         http(f"{_API}/services?group=default&page_token="),
         http("/nacos/v1/auth/users/login", "http.url"),
         http("/eureka/apps/delta"),
@@ -63,6 +64,19 @@ def test_a_registrys_client_makes_no_service(tmp_path: Path, call: dict[str, str
 def test_similar_paths_are_counted(tmp_path: Path, path: str) -> None:
     """Kubernetes and applications have such paths."""
     assert counted(tmp_path, http(path)) == 1
+
+
+@pytest.mark.parametrize(("port", "expected"), [(4318, 0), (4319, 0), (8080, 2)])
+def test_a_starters_report_and_meters_are_no_calls_at_any_collectors_port(
+    tmp_path: Path, port: int, expected: int
+) -> None:
+    """The agent can export their spans before the mark that keeps its HTTP spans from counting."""
+    urls = (f"http://node1:{port}{path}" for path in ("/ssg/v1/report", "/v1/metrics"))
+    spans = (span(CLIENT, {"server.address": "node1", "url.full": url}) for url in urls)
+    with closing(Stores(tmp_path)) as stores:
+        stores.writer.book.collector_ports = lambda: {4319}
+        stores.send("traces", spans_of("web", *spans))
+        assert sum(edges_in(stores.ask(q.TopologyQuery())).values()) == expected
 
 
 def test_no_call_of_an_application_is_lost_at_a_shared_address(tmp_path: Path) -> None:

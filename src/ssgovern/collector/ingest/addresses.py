@@ -11,7 +11,7 @@ that is valid for one caller only.
 from __future__ import annotations
 
 import socket
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Collection, Hashable
 
 from ssgovern.capabilities.telemetry import limits
 from ssgovern.collector.ingest.caches import RecentTable, sender_cache
@@ -62,6 +62,8 @@ class AddressBook:
 
         It names the callee of calls whose two spans cannot be joined.
         """
+        self.collector_ports: Callable[[], Collection[int]] = frozenset
+        """Returns the HTTP ports to which the cluster tells senders to report."""
         self.learned: dict[AddressPlace, str] = {}
         """The addresses whose service has just been found out, each with that service's name.
 

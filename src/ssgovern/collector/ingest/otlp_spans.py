@@ -214,10 +214,10 @@ class _EmitterSpans:
         if invalid or corrected:
             self._batch.lose(self._emitter, "spans", "invalid", invalid)
             self._batch.lose(self._emitter, "spans", "clock", corrected)
-        waits = []
+        waits, ports = [], self._book.collector_ports()
         for traits, group in groups.items():
             kind, call = traits[TRAIT_KIND], call_of(traits[TRAIT_CALL])
-            if kind == CLIENT and calls_own_port(call, group[GROUP_ENCODINGS]):
+            if kind == CLIENT and calls_own_port(call, group[GROUP_ENCODINGS], ports):
                 continue
             if self._default_lane:
                 self._batch.add_own_signs(self._emitter, "in-lane", 0, group[GROUP_HISTOGRAM])
