@@ -1,4 +1,4 @@
-"""Launches a node whose histories and caches are full within minutes, so that growth is a leak.
+"""Launches a node or collector whose histories and caches are full within minutes, so that growth is a leak.
 
 No setting shortens them, and at their real sizes the soak's load would fill some for days.
 """
@@ -7,6 +7,7 @@ import runpy
 import sys
 
 from ssgovern import limits
+from ssgovern.capabilities.telemetry import limits as telemetry_limits
 from ssgovern.protocols.consul import limits as consul_limits
 
 SHORTENED = {
@@ -24,6 +25,12 @@ SHORTENED = {
         "NAMES_CACHED_MAX": 256,
     },
     consul_limits: {"CONSUL_ENTRIES_CACHED": 64, "CONSUL_REMOVED_KEPT": 256},
+    telemetry_limits: {
+        "TELEMETRY_CALLS_IDLE_S": 150,
+        "TELEMETRY_JOIN_S": 150,
+        "TELEMETRY_SAMPLES_IDLE_S": 150,
+        "TELEMETRY_SENDER_IDLE_S": 150,
+    },
 }
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ from support.clusters import is_whole, until_status
 
 SECONDS = 60 * float(os.environ.get("MINUTES", "70"))
 WARM_UP_S = 40 * 60
-"""How long the collector's memory rises, mostly while DuckDB's queues fill."""
+"""How long memory rises, while histories, caches and the collector's disk budget fill."""
 JUDGED_S_MIN = 20 * 60
 SAMPLE_S = 5
 KILL_EVERY_S = 90
@@ -40,6 +40,7 @@ MAY_FAIL = {
     "zookeeper": 2,
     "seata": 1,
     "logs": 1,
+    "processes": 0.5,
     "console": 5,
     "dashboards": 0.03,
 }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import signal
+import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,6 +17,7 @@ from support.clusters import Cluster
 from support.ports import free_port
 from support.proxies import Command
 from support.roles import token_with
+from support.waiting import wait_until
 
 import ssgovern
 from ssgovern.cli.exits import EXIT_UNREACHABLE
@@ -23,6 +25,7 @@ from ssgovern.server.service.access import new_token
 
 PORTS = ("http", "nacos", "eureka", "consul", "dns", "zookeeper", "seata")
 TELEMETRY_BYTES = 64 << 20
+_LAUNCHER = sys.executable, str(Path(__file__).with_name("short_histories.py"))
 _SHORT_RETENTION = (
     *("--storage-segment-bytes", str(1 << 20), "--config-versions-kept", "5"),
     *("--storage-wal-bytes-before-snapshot", str(2 << 20)),
@@ -54,7 +57,7 @@ class Stage:
         self.ports = {number: {each: free_port() for each in PORTS} for number in (1, 2, 3)}
         for number, node in self.cluster.nodes.items():
             node.arguments += tuple(f"--{n}-port={port}" for n, port in self.ports[number].items())
-            node.launcher = (sys.executable, str(Path(__file__).with_name("short_histories.py")))
+            node.launcher = _LAUNCHER
         self.env = {
             **os.environ,
             "SS_GOVERN_SERVER": ",".join(self.cluster.addresses),
@@ -74,18 +77,24 @@ class Stage:
         token_with(self.env, "admin")
         token_file = self.root / "collector.token"
         token_file.write_text(token_with(self.env, "telemetry-collector"))
-        self.collector = self._start(
+        collector = (
+            *(*_LAUNCHER, sys.executable, "-m", "ssgovern.cli.main"),
             *("telemetry", "--dir", self.root / "telemetry", "--disk-bytes", TELEMETRY_BYTES),
             *("--http-port", self.otlp_port, "--grpc-port", free_port(), "--free-bytes", 0),
             *("--records-hours", 1, "--tls-cert", self.papers.cert, "--tls-key", self.papers.key),
             *("--token-file", token_file),
         )
-        self.gateway = self._start("gateway", "--port", self.gateway_port).says("process")
-
-    def _start(self, *arguments: object) -> Command:
-        command = Command([*map(str, arguments)], self.root / f"{arguments[0]}.log", self.env)
-        self._stack.callback(command.end, signal.SIGTERM)
-        return command
+        output = self.root / "telemetry.log"
+        with output.open("ab") as log:
+            self.collector = self._stack.enter_context(
+                subprocess.Popen([*map(str, collector)], stdout=log, stderr=log, env=self.env)
+            )
+        self._stack.callback(self.collector.terminate)
+        gateway = ["gateway", "--port", str(self.gateway_port)]
+        self.gateway = Command(gateway, self.root / "gateway.log", self.env)
+        self._stack.callback(self.gateway.end, signal.SIGTERM)
+        self.gateway.says("process")
+        wait_until(lambda: ", ready" in output.read_text(), output.read_text, 120)
 
     def connect(self, **options: Any) -> ssgovern.Registry:
         secured = {"tls": str(self.papers.ca), "token": self.token, "cache_dir": None}
@@ -108,7 +117,7 @@ class Stage:
         """Measure the processes that live throughout, and each node's log and snapshots."""
         found = {
             "node 1": _of(self.cluster.nodes[1].pid),
-            "collector": _of(self.collector.process.pid),
+            "collector": _of(self.collector.pid),
             "gateway": _of(self.gateway.process.pid),
             "Envoy": _of(self.gateway.envoy_pid),
             "telemetry": Usage(disk_bytes=_size(self.root / "telemetry")),

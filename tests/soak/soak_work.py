@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import ipaddress
 import os
 import sqlite3
 import time
@@ -19,10 +20,11 @@ from kazoo.client import KazooClient
 from kazoo.exceptions import KazooException
 from kazoo.handlers.threading import KazooTimeoutError
 from soak_stage import Stage
-from support import seata_clients
+from support import seata_clients, telemetry
 
 import ssgovern
 from ssgovern.runtime.tasks import cancelled
+from ssgovern.sdk.telemetry.collectors import PROTOBUF, REPORT_PATH
 
 AWAY = (httpx.HTTPError, OSError, KazooException, KazooTimeoutError, dns.exception.Timeout)
 """What a client of one node's port may see while a node is killed."""
@@ -111,6 +113,35 @@ class Work:
         body = {"resourceLogs": [{"resource": resource, "scopeLogs": [{"logRecords": lines}]}]}
         await self._ask(self.stage.otlp_port, "POST", "/v1/logs", json=body)
 
+    async def processes(self, number: int) -> None:
+        """Send telemetry as a process whose id and address never return, as in a replaced pod."""
+        now_ms, host = telemetry.now_ms(), str(ipaddress.ip_address("10.0.0.0") + number)
+        instance, service = f"{host}:8080", f"pod-{number % 5}"
+        report = telemetry.report(
+            service,
+            instance=instance,
+            calls=[telemetry.calls("web", [0.01, 0.02], now_ms, is_incoming=True, route="/")],
+            attempts=[telemetry.calls("pod-0", [0.01], now_ms, instance=instance)],
+            samples=[
+                {"time_ms": now_ms, "name": f"process.series{index}", "is_total": index < 5}
+                for index in range(10)
+            ],
+        )
+        spans = telemetry.spans_of(
+            service,
+            telemetry.span(telemetry.SERVER, at_ms=now_ms, parent_span_id=os.urandom(8)),
+            telemetry.span(telemetry.CLIENT, {"server.address": "partner"}, at_ms=now_ms),
+            resource={"service.instance.id": instance, "process.command_line": "java " * 200},
+        )
+        for path, body in ((REPORT_PATH, report), ("/v1/traces", spans)):
+            await self._ask(self.stage.otlp_port, "POST", path, content=body)
+        point = {"timeUnixNano": str(now_ms * 10**6), "asDouble": 1}
+        scope = {"metrics": [{"name": "queue.length", "gauge": {"dataPoints": [point]}}]}
+        names = {"service.name": service, "service.instance.id": instance}
+        resource = {"attributes": [{"key": key, "value": _text(names[key])} for key in names]}
+        metrics = {"resourceMetrics": [{"resource": resource, "scopeMetrics": [scope]}]}
+        await self._ask(self.stage.otlp_port, "POST", "/v1/metrics", json=metrics)
+
     # --- the other ports, of each node in turn -----------------------------------------------
 
     def _port(self, name: str, number: int) -> int:
@@ -118,8 +149,10 @@ class Work:
 
     async def _ask(self, port: int, method: str, path: str, **more: Any) -> None:
         url, headers = f"https://127.0.0.1:{port}{path}", {}
-        if path.startswith(("/v1/logs", "/api/", "/services")):
+        if port == self.stage.otlp_port or path.startswith(("/api/", "/services")):
             headers = {"authorization": f"Bearer {self.stage.token}"}
+        if port == self.stage.otlp_port and "content" in more:
+            headers["content-type"] = PROTOBUF
         (await self.http.request(method, url, headers=headers, **more)).raise_for_status()
 
     async def console(self, number: int) -> None:
@@ -127,11 +160,7 @@ class Work:
             await self._ask(self._port("http", number), "GET", path)
 
     async def dashboards(self, number: int) -> None:
-        """Query often enough to fill DuckDB's eviction queues early, so that growth is a leak.
-
-        Each keeps about 32,000 entries of finished queries, outside `memory_limit`. Filling them
-        takes thousands of queries, and no setting shortens them.
-        """
+        """Query often, so that a leak of each query adds up."""
         await self._ask(self._port("http", number), "GET", "/api/v1/telemetry/topology")
 
     async def nacos(self, number: int) -> None:
