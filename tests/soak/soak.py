@@ -18,7 +18,7 @@ from soak_work import AWAY, Work
 from support.clusters import is_whole, until_status
 
 SECONDS = 60 * float(os.environ.get("MINUTES", "70"))
-WARM_UP_S = 40 * 60
+WARM_UP_S = 20 * 60
 """How long memory rises, while histories, caches and the collector's disk budget fill."""
 JUDGED_S_MIN = 20 * 60
 SAMPLE_S = 5
