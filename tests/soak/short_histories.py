@@ -1,4 +1,4 @@
-"""Launches a node or collector whose histories and caches are full within minutes, so that growth is a leak.
+"""Launches a node or collector whose histories and caches fill in minutes, so growth is a leak.
 
 No setting shortens them, and at their real sizes the soak's load would fill some for days.
 """
