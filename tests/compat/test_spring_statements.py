@@ -76,11 +76,7 @@ class Shop(NamedTuple):
     def calls_of(self, service: str) -> dict[str, tuple[int, int]]:
         """Return the calls and errors of each edge to a database."""
         edges = (edge for edge in self.ask("topology")["edges"] if edge["caller"] == service)
-        return {
-            edge["callee"]: (edge["calls"], edge["errors"])
-            for edge in edges
-            if "@" in edge["callee"]
-        }
+        return {edge["callee"]: (edge["calls"], edge["errors"]) for edge in edges}
 
 
 @pytest.fixture(scope="module")
