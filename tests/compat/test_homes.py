@@ -23,7 +23,7 @@ from support.home_sites import WAIT_S, HomeSite
 from support.processes import NodeProcess
 from support.waiting import wait_until
 
-from benchmarks.company.real_starters import JARS
+from benchmarks.company.real_starters import JAR
 from ssgovern import blocking
 
 pytestmark = [needs_spring, pytest.mark.timeout(1200)]
@@ -54,7 +54,7 @@ class SixNodes:
         registry.configuration.publish("cart.properties", "cart.title=cart")
         servers = ",".join(f"{each.host}:7421" for each in cluster.nodes.values())
         command = ["java", "-XX:TieredStopAtLevel=1", f"-Duser.home={root}", "-jar"]
-        command += [str(INSTALLED / JARS["starter"]), "--server.port=8080"]
+        command += [str(INSTALLED / JAR), "--server.port=8080"]
         command.append(f"--ssgovern.server={servers}")
         jvm = Program(command, 8080, root / "jvm.log", {"PATH": os.environ["PATH"]})
         stack.callback(jvm.process.wait)
